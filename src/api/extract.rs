@@ -14,6 +14,7 @@ use super::transport::limits::Limits;
 use super::wire::etag::ConditionalGet;
 use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
+use super::wire::request::Expected;
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
 
 /// The validated `{id}` of a path, percent-decoded. The caller may access this conversation.
@@ -52,9 +53,9 @@ pub(crate) struct BatchBody(pub Received);
 /// A [`BatchBody`] that is rejected if it is large and too many large messages are waiting already.
 pub(crate) struct PacedBody(pub Received);
 
-/// `if_version` from the body of a `DELETE`. Most such requests have no body, and any other content is
+/// The preconditions in the body of a `DELETE`. Most such requests have no body, and any other content is
 /// ignored.
-pub(crate) struct VersionInBody(pub Option<u64>);
+pub(crate) struct VersionInBody(pub Expected);
 
 /// An encoded piece of a conversation that is being restored. Any media type is accepted.
 pub(crate) struct PieceBody(pub Received);
@@ -208,7 +209,7 @@ impl FromRequest<Scope> for VersionInBody {
         let app = &scope.app;
         let body =
             app.bodies.receive_any(&head.headers, body, app.limits.body_bytes, Some(BODY_SETTING)).await?;
-        super::wire::request::if_version(&body.bytes).map(VersionInBody)
+        Expected::in_any(&body.bytes).map(VersionInBody)
     }
 }
 

@@ -1,30 +1,52 @@
-//! Conditional writes: `If-Match` and `If-None-Match` (RFC 9110, 13.1), and `if_version`. If a header does
-//! not hold, the response is `412`. If the version differs, it is `409`.
+//! The preconditions of a request.
 //!
-//! Preconditions are checked when the write is applied. So if several clients write at the same moment under
-//! the same precondition, only one of them succeeds.
+//! | Precondition | Holds if | Otherwise |
+//! | --- | --- | --- |
+//! | `since=V` | the conversation was not erased after version V. Reads take it too. | `409 erased` |
+//! | `if_transcript=V` | in addition, its transcript has not changed | `409 moved_on` |
+//! | `if_version=V` | nothing has changed | `409 conflict` |
+//! | `If-Match`, `If-None-Match` | as in RFC 9110, 13.1 | `412` |
+//!
+//! The preconditions of a write are checked when it is applied. So if several clients write at the same
+//! moment under the same precondition, only one of them succeeds.
 //!
 //! For compactions, and for appends that do nothing else, `If-Match` stands for an `if_version`. So a retry
 //! under the same idempotency key still gets its first response, although the first attempt has changed the
 //! version.
 
 use axum::extract::FromRequestParts;
-use http::header;
 use http::request::Parts as Head;
+use http::{Uri, header};
 
 use super::error::ApiError;
 use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
-use super::wire::request::{IF_REPLYING, QUEUE};
+use super::wire::request::{Expected, IF_REPLYING, QUEUE};
 use crate::conversation::{Action, ConversationId, Guard, IfReplying, Outcome, Rejection, Revisions};
+
+/// Applies `since` to everything that the request reads and writes of the conversation in its path. A write's
+/// `if_transcript` implies it.
+pub(super) fn fence(scope: &mut Scope, uri: &Uri, is_write: bool) -> Result<(), ApiError> {
+    let Some(query) = uri.query() else { return Ok(()) };
+    // The handler rejects an invalid ID.
+    let Some(Ok(id)) = scope.param(uri.path(), "id").map(|id| ConversationId::parse(&id)) else {
+        return Ok(());
+    };
+    let query = Query::new(Some(query));
+    scope.fence(&id, query.number("since", 0..=u64::MAX)?);
+    if is_write {
+        scope.fence(&id, query.number("if_transcript", 0..=u64::MAX)?);
+    }
+    Ok(())
+}
 
 /// The conditions in the headers and the query of a write.
 #[derive(Clone)]
 pub(crate) struct Preconditions {
     if_match: Option<Revisions>,
     if_none_match: Option<Revisions>,
-    in_query: Option<u64>,
+    in_query: Expected,
     if_replying: Option<IfReplying>,
     /// `if_replying` is `queue`, which only an append accepts.
     queues: bool,
@@ -39,7 +61,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
         Ok(Preconditions {
             if_match: etag::revisions(&head.headers, header::IF_MATCH),
             if_none_match: etag::revisions(&head.headers, header::IF_NONE_MATCH),
-            in_query: query.number("if_version", 0..=u64::MAX)?,
+            in_query: Expected {
+                version: query.number("if_version", 0..=u64::MAX)?,
+                transcript: query.number("if_transcript", 0..=u64::MAX)?,
+            },
             if_replying: if queues { None } else { query.choice("if_replying", &IF_REPLYING)? },
             queues,
         })
@@ -47,15 +72,19 @@ impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
 }
 
 impl Preconditions {
-    /// `if_version` of the body or the query. Every write accepts it in both, since ignoring a condition
-    /// would allow a write that the client wanted to prevent.
-    pub(crate) fn if_version(&self, in_body: Option<u64>) -> Result<Option<u64>, ApiError> {
-        match (in_body, self.in_query) {
+    /// `if_version` and `if_transcript` of the body or the query. Every write accepts them in both, since
+    /// ignoring a condition would allow a write that the client wanted to prevent.
+    pub(crate) fn expected(&self, in_body: Expected) -> Result<Expected, ApiError> {
+        let either = |name: &str, in_body: Option<u64>, in_query| match (in_body, in_query) {
             (Some(in_body), Some(in_query)) if in_body != in_query => {
-                Err(ApiError::InvalidRequest("if_version differs between the body and the query".into()))
+                Err(ApiError::InvalidRequest(format!("{name} differs between the body and the query")))
             }
-            _ => Ok(in_body.or(self.in_query)),
-        }
+            _ => Ok(in_body.or(in_query)),
+        };
+        Ok(Expected {
+            version: either("if_version", in_body.version, self.in_query.version)?,
+            transcript: either("if_transcript", in_body.transcript, self.in_query.transcript)?,
+        })
     }
 
     /// Adds `if_replying` of the body to that of the query.
@@ -85,17 +114,18 @@ impl Preconditions {
     }
 
     /// Takes `if_version` of the body or the query out of the conditions, for a caller that checks it itself.
-    pub(crate) fn take_version(&mut self, in_body: Option<u64>) -> Result<Option<u64>, ApiError> {
-        let version = self.if_version(in_body);
-        self.in_query = None;
-        version
+    /// `if_transcript` of the body becomes one of the conditions.
+    pub(crate) fn take_version(&mut self, in_body: Expected) -> Result<Option<u64>, ApiError> {
+        self.in_query = self.expected(in_body)?;
+        Ok(self.in_query.version.take())
     }
 
-    /// Drops `If-Match` and `If-None-Match`, after an earlier step of the same request has satisfied them and
-    /// changed the conversation.
+    /// Drops `If-Match`, `If-None-Match` and `if_transcript`, after an earlier step of the same request has
+    /// satisfied them and changed the conversation.
     pub(crate) fn forget_revisions(&mut self) {
         self.if_match = None;
         self.if_none_match = None;
+        self.in_query.transcript = None;
     }
 
     /// Makes an open reply reject the write, instead of being stopped.
@@ -109,19 +139,13 @@ impl Preconditions {
     }
 
     /// What must hold for the conversation when the write is applied.
-    pub(crate) fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
+    pub(crate) fn guard(self, in_body: Expected) -> Result<Guard, ApiError> {
         if self.queues {
             return Err(ApiError::InvalidRequest("if_replying can be queue only in an append".into()));
         }
-        let version = self.if_version(in_body)?;
+        let versions = self.expected(in_body)?.into();
         let if_replying = self.if_replying();
-        Ok(Guard {
-            version,
-            one_of: self.if_match,
-            none_of: self.if_none_match,
-            if_replying,
-            stopped_at: None,
-        })
+        Ok(Guard { one_of: self.if_match, none_of: self.if_none_match, if_replying, ..versions })
     }
 
     /// Replicates a write that is applied only if the conversation is as the client expects it.
@@ -129,30 +153,35 @@ impl Preconditions {
         self,
         scope: &Scope,
         id: &ConversationId,
-        if_version: Option<u64>,
+        expected: Expected,
         action: Action,
     ) -> Result<Outcome, ApiError> {
-        Ok(scope.app.shards.propose_if(id, self.guard(if_version)?, action).await?)
+        Ok(scope.shards().propose_if(id, self.guard(expected)?, action).await?)
     }
 
-    /// Proposes an action that creates the conversation if it does not exist. A new conversation is rejected
-    /// if its ID can be mistaken for another ID. Existing conversations with such IDs keep working.
+    /// Proposes an action that creates the conversation if it does not exist.
     pub(crate) async fn propose_or_create(
-        mut self,
+        self,
         scope: &Scope,
         id: &ConversationId,
-        if_version: Option<u64>,
+        expected: Expected,
         action: Action,
     ) -> Result<Outcome, ApiError> {
-        let Some(fault) = id.new_id_fault() else {
-            return self.propose(scope, id, if_version, action).await;
-        };
-        self.if_match.get_or_insert(Revisions::Any);
-        match self.propose(scope, id, if_version, action).await {
-            Ok(Outcome::Rejected(Rejection::PreconditionFailed { current: None }))
-            | Err(ApiError::PreconditionFailed { current: None }) => Err(ApiError::invalid_id(fault)),
-            result => result,
+        match self.unless_misleading(id).propose(scope, id, expected, action).await? {
+            Outcome::Rejected(missing @ Rejection::PreconditionFailed { current: None }) => {
+                Err(not_created(id, missing.into()))
+            }
+            outcome => Ok(outcome),
         }
+    }
+
+    /// Keeps a write from creating a conversation whose ID can be mistaken for another ID. Existing
+    /// conversations with such IDs keep working. [`not_created`] explains the rejection.
+    pub(crate) fn unless_misleading(mut self, id: &ConversationId) -> Preconditions {
+        if id.new_id_fault().is_some() {
+            self.if_match.get_or_insert(Revisions::Any);
+        }
+        self
     }
 
     /// Creates a conversation as a copy of another one's first events.
@@ -160,14 +189,14 @@ impl Preconditions {
         self,
         scope: &Scope,
         id: &ConversationId,
-        if_version: Option<u64>,
+        expected: Expected,
         source: &ConversationId,
         at_seq: u64,
     ) -> Result<Outcome, ApiError> {
         if let Some(fault) = id.new_id_fault() {
             return Err(ApiError::invalid_id(fault));
         }
-        Ok(scope.app.shards.fork(id, self.guard(if_version)?, source, at_seq).await?)
+        Ok(scope.shards().fork(id, self.guard(expected)?, source, at_seq).await?)
     }
 
     /// Returns the version that `If-Match` requires before an append or a compaction. That version is checked
@@ -198,6 +227,14 @@ impl Preconditions {
         let mut versions = required.iter().map(|revision| revision.version);
         let earlier = versions.find(|version| *version < current.version);
         earlier.map(Some).ok_or(ApiError::PreconditionFailed { current: Some(current.version) })
+    }
+}
+
+/// The error of a write that was to create a conversation, under [`Preconditions::unless_misleading`].
+pub(crate) fn not_created(id: &ConversationId, error: ApiError) -> ApiError {
+    match (id.new_id_fault(), error) {
+        (Some(fault), ApiError::PreconditionFailed { current: None }) => ApiError::invalid_id(fault),
+        (_, error) => error,
     }
 }
 

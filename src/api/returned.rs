@@ -44,9 +44,7 @@ pub(super) async fn with_files(
     let links = slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at)));
     let (limit_bytes, setting) = match purpose {
         Purpose::Store => (scope.app.limits.batch_bytes, Some(BATCH_SETTING)),
-        Purpose::Sync(_) => {
-            (usize::try_from(scope.app.shards.window_bytes_max()).unwrap_or(usize::MAX), None)
-        }
+        Purpose::Sync(_) => (usize::try_from(scope.shards().window_bytes_max()).unwrap_or(usize::MAX), None),
     };
     let mut found = Vec::new();
     let mut memory = Vec::new();
@@ -142,6 +140,6 @@ fn changed(
 }
 
 async fn read(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Option<StoredEvent>, ApiError> {
-    let page = scope.app.shards.events(id, EventsQuery::only(seq), ReadOptions::default()).await?;
+    let page = scope.shards().events(id, EventsQuery::only(seq), ReadOptions::default()).await?;
     Ok(page.and_then(|mut page| page.events.pop()))
 }

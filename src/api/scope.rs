@@ -39,9 +39,23 @@ pub(crate) struct Scope {
     pub app: Arc<AppState>,
     pub principal: Principal,
     pub(super) template: Template,
+    /// The shards as the request's `since` has fenced them.
+    pub(super) fenced: Option<Shards>,
 }
 
 impl Scope {
+    /// The shards through which a handler reads and writes, so that `since` applies to all that it does.
+    pub(crate) fn shards(&self) -> &Shards {
+        self.fenced.as_ref().unwrap_or(&self.app.shards)
+    }
+
+    /// Keeps the request away from a conversation `id` that was created after `version`.
+    pub(crate) fn fence(&mut self, id: &ConversationId, version: Option<u64>) {
+        if let Some(version) = version {
+            self.fenced = Some(self.shards().since(id, version));
+        }
+    }
+
     /// A parameter of the request's path, percent-decoded. `None` if it is not UTF-8.
     pub(crate) fn param<'p>(&self, path: &'p str, name: &str) -> Option<Cow<'p, str>> {
         self.template.param(path, name)
@@ -78,7 +92,7 @@ impl Scope {
         *options = ReadOptions::default();
         // Boxed, so that the fingerprint check does not enlarge the future of other callers.
         if let signed @ Some(_) = self.principal.fingerprint()
-            && Box::pin(self.app.shards.fingerprint(id, version, *options)).await? != signed
+            && Box::pin(self.shards().fingerprint(id, version, *options)).await? != signed
         {
             return Err(ApiError::NotFound);
         }
@@ -93,12 +107,12 @@ impl Scope {
         mut options: ReadOptions,
     ) -> Result<EventPage, ApiError> {
         self.confine(id, &mut query, &mut options).await?;
-        self.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)
+        self.shards().events(id, query, options).await?.ok_or(ApiError::NotFound)
     }
 
     /// The current revision of a conversation. `None` if it does not exist.
     pub(crate) async fn revision(&self, id: &ConversationId) -> Result<Option<Revision>, ApiError> {
-        let described = self.app.shards.describe(id, ReadOptions::default()).await?;
+        let described = self.shards().describe(id, ReadOptions::default()).await?;
         Ok(described.as_ref().map(Revision::from))
     }
 }

@@ -12,7 +12,6 @@ use super::demotion::Evidence;
 use super::last_seen::DEAD_AFTER;
 use super::plan::{Observed, Reachability};
 use super::state::{ClusterState, NodeId, NodeRecord, NodeState, Role};
-use crate::conversation::PROTOCOL_20;
 
 /// Maximum number of nodes in a cluster, not counting removed ones.
 pub const NODES_MAX: usize = 64;
@@ -97,7 +96,7 @@ pub enum Rejection {
 }
 
 impl NodeRecord {
-    pub(super) fn too_old(&self, needs: u16) -> Rejection {
+    fn too_old(&self, needs: u16) -> Rejection {
         Rejection::Older { name: self.name.clone(), speaks: self.protocol.1, needs }
     }
 }
@@ -105,7 +104,7 @@ impl NodeRecord {
 impl ClusterState {
     /// Makes a change. Returns whether anything changed.
     pub fn apply(&mut self, change: &StateChange, seen: &Observed) -> Result<bool, Rejection> {
-        let changed = match change {
+        match change {
             StateChange::Admit { node, record, replace } => self.admit(*node, record.clone(), *replace, seen),
             StateChange::Drain { name } => self.drain(name),
             StateChange::Undrain { name } => self.undrain(name),
@@ -114,13 +113,7 @@ impl ClusterState {
             StateChange::Demote { name, evidence, at_ms } => self.demote(name, evidence.clone(), *at_ms),
             StateChange::Undemote { name } => self.undemote(name),
             StateChange::Reinstate { name, at_ms } => self.reinstate(name, *at_ms),
-        }?;
-        // A member older than protocol 20 would hand leaderships back to a demoted node, so end all
-        // demotions.
-        if self.older_than(PROTOCOL_20).is_some() {
-            self.demotions.nodes.clear();
         }
-        Ok(changed)
     }
 
     /// Keeps out nodes that do not speak this version of the peer protocol. Rejected while any member, even

@@ -19,9 +19,11 @@ use super::plan;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState, Role};
 use super::zones;
-use crate::conversation::OLDEST_PROTOCOL;
 use crate::metrics::DEMOTIONS;
 use crate::shards::Placement;
+
+/// Once the state requires this protocol, no release that cannot read sealed files starts with this data.
+const SEALING_PROTOCOL: u16 = 19;
 
 /// Time between two checks for a newer state, if no replica here reports one.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -200,9 +202,7 @@ impl KnownState {
             self.parts.shards.reject_writes(false);
         }
         self.parts.shards.protocol_is_required(document.state.needs);
-        // Once the state requires this protocol, no release that cannot read sealed files starts with this
-        // data.
-        if document.state.needs >= OLDEST_PROTOCOL {
+        if document.state.needs >= SEALING_PROTOCOL {
             self.parts.node.allow_sealing();
             self.parts.node.compress_snapshots();
         }

@@ -109,12 +109,25 @@ pub(crate) fn is_foreign(body: &[u8]) -> bool {
     memchr::memmem::find(body, br#""receipt":"foreign""#).is_some()
 }
 
+/// Whether a receipt, as a JSON string, is short enough to be stored.
+pub fn is_storable(json: &str) -> bool {
+    json.starts_with('"') && json.len() <= BYTES_MAX
+}
+
+/// A message with this receipt, which is a JSON string. A message that has its own keeps it.
+pub fn with_receipt<'m>(message: &'m str, json: &str) -> Cow<'m, str> {
+    if !message.starts_with('{') || get_field(message, "metadata").and_then(text_in).is_some() {
+        return message.into();
+    }
+    with_field(message, &["metadata", "window", "receipt"], Some(json)).into()
+}
+
 /// The receipt in a reply's chunk, as a JSON string. `None` if the chunk is not a receipt.
 pub fn in_chunk(chunk: &[u8]) -> Option<&str> {
     let fields = chunk.trim_ascii().strip_prefix(b"{")?.trim_ascii_start();
     fields.strip_prefix(b"\"")?.strip_prefix(CHUNK_FIELD.as_bytes())?;
     let receipt = get_field(str::from_utf8(fields).ok()?, CHUNK_FIELD);
-    receipt.filter(|json| json.starts_with('"') && json.len() <= BYTES_MAX)
+    receipt.filter(|json| is_storable(json))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::bodies::archive::{Archive, ColdStore};
 use super::bodies::memory::ResponseMemory;
+use super::fence::Fences;
 use super::others::OthersState;
 use super::protocol::RequiredProtocol;
 use super::reads::recount::CountCache;
@@ -32,7 +33,7 @@ const SEGMENT_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// The shards of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Shards(pub(super) Arc<ShardsState>);
+pub struct Shards(pub(super) Arc<ShardsState>, pub(super) Fences);
 
 pub(super) struct ShardsState {
     /// Set once recovery is done. Before that, the API serves health checks only.
@@ -77,7 +78,7 @@ impl Shards {
     /// Creates shards that are starting until [`Shards::attach`]. `request_timeout` limits how long a read
     /// waits for a quorum, and how long a proposal may stay pending before its outcome counts as unknown.
     pub fn new(failure: Failure, request_timeout: Duration) -> Self {
-        Self(Arc::new(ShardsState {
+        let state = ShardsState {
             attached: OnceLock::new(),
             proposed_bytes: Semaphore::new(PROPOSED_BYTES_MAX),
             archive: Archive::new(),
@@ -103,7 +104,13 @@ impl Shards {
             electing: Mutex::default(),
             lacking_share: OnceLock::new(),
             failure,
-        }))
+        };
+        Self::of(Arc::new(state))
+    }
+
+    /// A handle without a fence.
+    pub(super) fn of(state: Arc<ShardsState>) -> Self {
+        Self(state, Fences::default())
     }
 
     /// Sets where trimmed messages are read from. Only the first call counts.

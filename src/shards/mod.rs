@@ -12,6 +12,7 @@
 //! - `forks`, `writes`, `replies`, `history`, `others` and `reads`: what is done for a request, on this node
 //!   or by asking another one.
 //! - `absent_archive`: an operator's declaration that no archive exists.
+//! - `fence`: keeps a request away from a conversation that was created after the one that it means.
 //! - `protocol`: keeps commands from nodes that cannot read them.
 //! - `upkeep`: what leaders do without a request.
 //! - `handle`: [`Shards`] itself. The modules above it add its methods.
@@ -24,6 +25,7 @@ mod absent_archive;
 mod attach;
 mod blocking;
 mod bodies;
+mod fence;
 mod forks;
 mod handle;
 mod history;

@@ -174,7 +174,7 @@ impl Attached {
 /// ready. Ends when the shards are dropped.
 pub(super) async fn prove_replicas(shards: Weak<ShardsState>, beats: Beats) {
     loop {
-        let Some(inner) = shards.upgrade().map(Shards) else { return };
+        let Some(inner) = shards.upgrade().map(Shards::of) else { return };
         if let Ok(attached) = inner.attached() {
             attached.local.show_ready(inner.readiness_with_space() == Readiness::Ready);
             let unproven = attached.unproven();

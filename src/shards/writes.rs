@@ -37,6 +37,31 @@ impl Shards {
         if self.rejects_writes() {
             return Err(WriteError::Draining);
         }
+        self.propose_fenced(id, guard, action).await
+    }
+
+    /// Like [`Self::propose_if`], but also while the node is draining.
+    pub(super) async fn propose_fenced(
+        &self,
+        id: &ConversationId,
+        mut guard: Guard,
+        action: Action,
+    ) -> Result<Outcome, WriteError> {
+        guard.since = self.1.of(id);
+        if !self.requires_protocol(guard.required_protocol()) && action.required_protocol() <= PROTOCOLS.0 {
+            // Boxed, so that this rarely used future does not enlarge the future of every write.
+            return Box::pin(self.propose_after_read(id, guard, action)).await;
+        }
+        self.submit(id, guard, action).await
+    }
+
+    /// Proposes a command with exactly this guard.
+    pub(super) async fn submit(
+        &self,
+        id: &ConversationId,
+        guard: Guard,
+        action: Action,
+    ) -> Result<Outcome, WriteError> {
         // Only the encoding is kept while the command is pending, so that its bodies are in memory once.
         let command = self.stamped(Command::proposed(id.clone(), guard, action)).await?;
         match self.replicate(group_of(id), command.clone()).await? {

@@ -475,7 +475,7 @@ async fn an_export_is_the_whole_log_one_event_a_line() {
             let path = format!("{}{query}", client.log(&id));
             let response =
                 Response::of(client.request(Method::GET, &path).header(ACCEPT, "application/x-ndjson")).await;
-            assert_eq!(response.header("content-type"), "application/x-ndjson");
+            assert_eq!(response.header("content-type"), "application/x-ndjson; charset=utf-8");
             let lines = response.expect(200).text;
             lines
                 .lines()
@@ -491,7 +491,10 @@ async fn an_export_is_the_whole_log_one_event_a_line() {
         assert_eq!(export("?order=desc&from_seq=-1200").await.len(), 1_200);
         let rather_json = "application/json, application/x-ndjson;q=0.1";
         let page = client.request(Method::GET, &client.log(&id)).header(ACCEPT, rather_json);
-        assert_eq!(Response::of(page).await.expect(200).header("content-type"), "application/json");
+        assert_eq!(
+            Response::of(page).await.expect(200).header("content-type"),
+            "application/json; charset=utf-8"
+        );
         let missing =
             client.request(Method::GET, &client.log("nowhere")).header(ACCEPT, "application/x-ndjson");
         Response::of(missing).await.fails(404, "not_found");

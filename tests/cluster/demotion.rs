@@ -15,7 +15,7 @@ use crate::fault::{Versions, led_by, node_of, protocol_of, speak};
 
 /// The group of the cluster state.
 const META_GROUP: u16 = 256;
-/// The protocol versions of the release before demotions.
+/// The protocol versions of the last release.
 const LAST_RELEASE: Versions = (PROTOCOLS.0, PROTOCOLS.0);
 
 /// How many groups a node leads, including the meta group. `None` unless all groups have a leader.
@@ -53,10 +53,6 @@ async fn an_operator_demotes_a_node_which_stays_ready_and_remains_the_last_heir(
     speak(&mut cluster, 0, LAST_RELEASE);
     cluster.start_all();
     cluster.wait_ready();
-    let early = cluster.client(1).post("/v1/cluster/demote", &json!({})).await;
-    assert!(early.fails(503, "unavailable").contains("node-1"), "{}", early.text);
-    restart_speaking(&mut cluster, 0, PROTOCOLS);
-    cluster.wait_view("upgraded", |view| protocol_of(view, "node-1") == Some(PROTOCOLS)).await;
 
     let (node, name) = meta_leader(&cluster).await;
     let [second, third] = [1, 2].map(|offset| (node + offset) % 3);
@@ -83,11 +79,6 @@ async fn an_operator_demotes_a_node_which_stays_ready_and_remains_the_last_heir(
     cluster.wait_ready();
     succeeds(&cluster, second, &["cluster", "undemote", &name]);
     cluster.wait_view("leading again", |view| led(view, &name) > Some(0)).await;
-
-    // A node that is rolled back would hand the leaderships back.
-    succeeds(&cluster, second, &["cluster", "demote", &name]);
-    restart_speaking(&mut cluster, third, LAST_RELEASE);
-    cluster.wait_view("ended", |view| reason(view, &name).is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

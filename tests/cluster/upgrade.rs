@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 
 const NODES: usize = 3;
 /// The commit of the last release.
-const LAST_RELEASE: &str = "7a03d5f9";
+const LAST_RELEASE: &str = "6e3f4404";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_speak_the_newest_version_that_both_ends_know() {

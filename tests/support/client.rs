@@ -61,7 +61,7 @@ impl Response {
     #[track_caller]
     pub fn fails(&self, status: u16, error: &str) -> String {
         assert_eq!((self.status, self.error()), (status, error), "{}", self.text);
-        assert_eq!(self.header("content-type"), "application/json", "errors are JSON");
+        assert_eq!(self.header("content-type"), "application/json; charset=utf-8", "errors are JSON");
         self.json["message"].as_str().expect("a message").to_owned()
     }
 

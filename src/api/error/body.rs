@@ -20,6 +20,10 @@ pub(crate) struct Error {
     /// after a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unknown_base: Option<bool>,
+    /// With `moved_on` after `if_transcript`: false if nothing has left the transcript, so that a tool's result
+    /// still has its call. True if something was rewound, removed or redacted, or if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewritten: Option<bool>,
     /// With `invalid_range`: the summary that the range would cut through, or the range that was rewound
     /// before.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +53,7 @@ pub(crate) struct Error {
     /// With `chunk_gap`: the number of the first missing chunk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-    /// With `rate_limited` and `erased`: how long to wait before a retry.
+    /// With `rate_limited`, and with `erased` if a retry can succeed: how long to wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// With `internal` and `unknown_outcome`: the id under which the server's log has the request.

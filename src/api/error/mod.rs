@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use self::body::Error;
+use super::wire::media_type::JSON_UTF8;
 use crate::conversation::{
     MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, QueueRejection, Rejection, ReplyId, ReplyStatus,
 };
@@ -89,6 +90,8 @@ pub(crate) enum ApiError {
     Erased {
         retry_after_ms: u64,
     },
+    /// The conversation is missing, or was created after the version that the request names.
+    ErasedSince,
     /// Another event, at `seq`, has the message's id.
     EventIdTaken {
         seq: u64,
@@ -101,7 +104,7 @@ pub(crate) enum ApiError {
     /// The cursor of a write of checkpoints is outdated.
     StaleCheckpoints,
     TooManyCheckpoints,
-    /// The history of a sync does not fit the log, which is at `version`.
+    /// The history of a sync, or `if_transcript`, does not fit the log, which is at `version`.
     MovedOn {
         why: MovedOn,
         version: Option<u64>,
@@ -180,6 +183,10 @@ pub(crate) enum MovedOn {
     Erased,
     /// The sync's base version belongs to another history, such as one that a restore has lost.
     UnknownBase,
+    /// The transcript has changed since `if_transcript`. `rewritten` is false if nothing has left it.
+    Transcript {
+        rewritten: bool,
+    },
 }
 
 impl ApiError {
@@ -228,7 +235,7 @@ impl ApiError {
             ApiError::NotAnOverflow => (StatusCode::BAD_REQUEST, "not_an_overflow"),
             ApiError::NoFallback => (StatusCode::CONFLICT, "no_fallback"),
             ApiError::Tombstoned => (StatusCode::CONFLICT, "tombstoned"),
-            ApiError::Erased { .. } => (StatusCode::CONFLICT, "erased"),
+            ApiError::Erased { .. } | ApiError::ErasedSince => (StatusCode::CONFLICT, "erased"),
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
             ApiError::StaleSummary => (StatusCode::CONFLICT, "stale_summary"),
             ApiError::StaleCheckpoints => (StatusCode::CONFLICT, "stale_checkpoints"),
@@ -281,12 +288,13 @@ impl ApiError {
             self,
             ApiError::NotFound
                 | ApiError::Erased { .. }
+                | ApiError::ErasedSince
                 | ApiError::PreconditionFailed { current: None }
                 | ApiError::InvalidId(_)
         )
     }
 
-    fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         match self {
             ApiError::InvalidJson(text)
             | ApiError::InvalidRequest(text)
@@ -360,6 +368,13 @@ impl ApiError {
                 "Conversation does not have the history of base_version, which a restore or an import may have lost: \
                  send the whole list without a base"
             ),
+            ApiError::ErasedSince => {
+                "Conversation was cleared, erased or has expired since the version that the request names"
+                    .into()
+            }
+            ApiError::MovedOn { why: MovedOn::Transcript { .. }, .. } => {
+                "The transcript has changed since if_transcript, or its turn was stopped".into()
+            }
             ApiError::MovedOn { why: MovedOn::History(why), .. } => why.to_string(),
             ApiError::TooMuchToCompare { limit, limit_bytes } => format!(
                 "A sync compares at most {limit} messages and {limit_bytes} bytes of the log: send only the new \
@@ -427,6 +442,8 @@ impl ApiError {
                 body.current_version = *version;
                 body.seq = if let MovedOn::History(why) = why { why.seq() } else { None };
                 body.unknown_base = (*why == MovedOn::UnknownBase).then_some(true);
+                body.rewritten =
+                    if let MovedOn::Transcript { rewritten } = why { Some(*rewritten) } else { None };
             }
             ApiError::Replying(replies) => {
                 body.replies = Some(replies.iter().map(|reply| reply.as_str().to_owned()).collect());
@@ -504,6 +521,10 @@ impl From<Rejection> for ApiError {
             }
             Rejection::PreconditionFailed { current } => ApiError::PreconditionFailed { current },
             Rejection::Erased { retry_after_ms } => ApiError::Erased { retry_after_ms },
+            Rejection::ErasedSince => ApiError::ErasedSince,
+            Rejection::MovedOn { current, rewritten } => {
+                ApiError::MovedOn { why: MovedOn::Transcript { rewritten }, version: Some(current) }
+            }
             Rejection::EventIdTaken { seq } => ApiError::EventIdTaken { seq },
             Rejection::ConversationExists => ApiError::Exists,
             Rejection::Replying { replies } | Rejection::StopFirst { replies, .. } => {
@@ -556,6 +577,7 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> ApiError {
         match error {
             ReadError::Unavailable(why) => ApiError::Unavailable(why.to_string()),
+            ReadError::ErasedSince => ApiError::ErasedSince,
             ReadError::VersionInFuture { .. } => ApiError::InvalidRequest(error.to_string()),
             ReadError::WindowTooLarge { bytes_max } => ApiError::WindowTooLarge { limit_bytes: bytes_max },
             ReadError::ArchiveUnavailable(why) => ApiError::ArchiveUnavailable(why),
@@ -604,7 +626,7 @@ pub(crate) fn render(response: &mut Response, request_id: &str) -> Option<ApiErr
     *response.status_mut() = error.status();
     error.headers(response.headers_mut());
     response.headers_mut().remove(header::CONTENT_LENGTH);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON_UTF8));
     *response.body_mut() = Body::from(body);
     Some(error)
 }

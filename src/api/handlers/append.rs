@@ -19,7 +19,7 @@ use crate::api::precondition::{self, Preconditions};
 use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::request::{self, AppendOptions, Extras};
+use crate::api::wire::request::{self, AppendOptions, Expected, Extras};
 use crate::api::wire::response;
 use crate::conversation::{
     Action, ConversationId, Copies, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
@@ -162,9 +162,12 @@ async fn apply(
     messages: Vec<NewMessage>,
     options: AppendOptions,
 ) -> Result<Outcome, ApiError> {
-    let AppendOptions { event_ids, idempotency, older_idempotency, if_version, queues, extras, .. } = options;
-    let if_version = conditions.if_version(if_version)?;
-    let only_appends = extras.is_none() && !queues && conditions.if_replying() == IfReplying::Reject;
+    let AppendOptions { event_ids, idempotency, older_idempotency, expected, queues, extras, .. } = options;
+    let expected = conditions.expected(expected)?;
+    let only_appends = extras.is_none()
+        && expected.transcript.is_none()
+        && !queues
+        && conditions.if_replying() == IfReplying::Reject;
     let Extras { create, metadata, close, rewind_to, replace, keep_ids } =
         extras.map(|extras| *extras).unwrap_or_default();
     let write = Write {
@@ -182,23 +185,23 @@ async fn apply(
     };
     if !only_appends {
         // Boxed, so that this rarely needed future does not enlarge the future of every append.
-        return Box::pin(write_guarded(scope, id, conditions, if_version, Box::new(write), queues)).await;
+        return Box::pin(write_guarded(scope, id, conditions, expected, Box::new(write), queues)).await;
     }
     // For a plain append, `If-Match` is converted to an expected version. See `precondition`.
-    let expected = conditions.expected_version(scope, id).await?;
-    let if_version = precondition::agreed(if_version, expected)?;
+    let matched = conditions.expected_version(scope, id).await?;
+    let if_version = precondition::agreed(expected.version, matched)?;
     let older = older_idempotency.map(|older| Box::new(Write { idempotency: Some(older), ..write.clone() }));
-    let mut outcome = scope.app.shards.write(id, write, if_version).await?;
+    let mut outcome = scope.shards().write(id, write, if_version).await?;
     // A node of version 0.1.0 may have applied the first attempt. It knew fewer fields of a message, so it
     // remembers the same messages by another digest, and this attempt conflicts. The conflict has changed
     // nothing, and the key is still taken. So the request is repeated with the digest that such a node
     // remembers: the response is that of the first attempt, or the same conflict. If the key is forgotten in
     // between, the messages are appended, which is right then.
     if let (Outcome::Rejected(Rejection::IdempotencyConflict), Some(older)) = (&outcome, older) {
-        outcome = Box::pin(scope.app.shards.write(id, *older, if_version)).await?;
+        outcome = Box::pin(scope.shards().write(id, *older, if_version)).await?;
     }
     match outcome {
-        rejected @ Outcome::Rejected(_) => Err(precondition::rejection(expected, rejected)),
+        rejected @ Outcome::Rejected(_) => Err(precondition::rejection(matched, rejected)),
         outcome => Ok(outcome),
     }
 }
@@ -208,7 +211,7 @@ async fn write_guarded(
     scope: &Scope,
     id: &ConversationId,
     conditions: Preconditions,
-    if_version: Option<u64>,
+    expected: Expected,
     mut write: Box<Write>,
     queues: bool,
 ) -> Result<Outcome, ApiError> {
@@ -216,8 +219,8 @@ async fn write_guarded(
         queue::prepare(scope, id, &mut write).await?;
     }
     if write.create.is_some() {
-        conditions.propose_or_create(scope, id, if_version, Action::Write(write)).await
+        conditions.propose_or_create(scope, id, expected, Action::Write(write)).await
     } else {
-        conditions.propose(scope, id, if_version, Action::Write(write)).await
+        conditions.propose(scope, id, expected, Action::Write(write)).await
     }
 }

@@ -49,7 +49,7 @@ pub(crate) async fn read(
     _: AcceptsJson,
     Params(query): Params<CheckpointsQuery>,
 ) -> Result<Response, ApiError> {
-    let page = scope.app.shards.checkpoints(&id, query).await?.ok_or(ApiError::NotFound)?;
+    let page = scope.shards().checkpoints(&id, query).await?.ok_or(ApiError::NotFound)?;
     let entries = page.entries.into_iter().map(|entry| StoredCheckpointEntry {
         key: format!("{:016x}", entry.key),
         data: entry.data.map(|data| STANDARD.encode(data)),
@@ -70,15 +70,15 @@ pub(crate) async fn write(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (change, if_version) = request::checkpoints(&body.bytes)?;
+    let (change, expected) = request::checkpoints(&body.bytes)?;
     let seen = change.cursor;
     let added = change.add.len() as u64;
     let creates = change.create.is_some();
     let action = Action::WriteCheckpoints(Box::new(change));
     let outcome = if creates {
-        conditions.propose_or_create(&scope, &id, if_version, action).await?
+        conditions.propose_or_create(&scope, &id, expected, action).await?
     } else {
-        conditions.propose(&scope, &id, if_version, action).await?
+        conditions.propose(&scope, &id, expected, action).await?
     };
     let Outcome::Checkpointed(after) = outcome else { return Err(ApiError::unexpected(outcome)) };
     let has_unseen = after.epoch == seen.epoch && after.number != seen.number.saturating_add(added);

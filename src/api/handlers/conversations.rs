@@ -27,23 +27,25 @@ struct Erasing {
 }
 
 pub(crate) async fn put(
-    State(scope): State<Scope>,
+    State(mut scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let request::Settings { put, fork_of, if_version } = request::Settings::parse(&body.bytes)?;
+    let request::Settings { put, fork_of, expected } = request::Settings::parse(&body.bytes)?;
     // The futures of forks and shared copies are boxed, since few requests need them.
     let outcome = match fork_of {
-        None => conditions.propose_or_create(&scope, &id, if_version, Action::Put(put)).await?,
-        Some(ForkOf::Log { id: source, at_seq }) => {
+        None => conditions.propose_or_create(&scope, &id, expected, Action::Put(put)).await?,
+        Some(ForkOf::Log { id: source, at_seq, since }) => {
             scope.principal.check_id(source.as_str())?;
-            Box::pin(conditions.fork(&scope, &id, if_version, &source, at_seq)).await?
+            scope.fence(&source, since);
+            Box::pin(conditions.fork(&scope, &id, expected, &source, at_seq)).await?
         }
         Some(ForkOf::Shared(shared)) => {
             scope.principal.check_id(shared.id.as_str())?;
-            Box::pin(shared_copy::create(&scope, &id, conditions, if_version, &shared, put)).await?
+            scope.fence(&shared.id, shared.since);
+            Box::pin(shared_copy::create(&scope, &id, conditions, expected, &shared, put)).await?
         }
     };
     settled(&scope, &id, outcome)
@@ -68,9 +70,9 @@ pub(crate) async fn patch_metadata(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (patch, if_version) = request::metadata_patch(&body.bytes)?;
+    let (patch, expected) = request::metadata_patch(&body.bytes)?;
     let action = if touch { Action::PatchMetadata { patch } } else { Action::PatchUntouched { patch } };
-    settled(&scope, &id, conditions.propose(&scope, &id, if_version, action).await?)
+    settled(&scope, &id, conditions.propose(&scope, &id, expected, action).await?)
 }
 
 /// Whether a patch moves `updated_at`.
@@ -114,7 +116,7 @@ pub(crate) async fn get(
     Params(options): Params<ReadOptions>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let description = scope.app.shards.describe(&id, options).await?.ok_or(ApiError::NotFound)?;
+    let description = scope.shards().describe(&id, options).await?.ok_or(ApiError::NotFound)?;
     let revision = Revision::from(&description);
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
@@ -137,10 +139,10 @@ pub(crate) async fn delete(
     Id(id): Id,
     Params(Deletion { erase }): Params<Deletion>,
     conditions: Preconditions,
-    VersionInBody(if_version): VersionInBody,
+    VersionInBody(expected): VersionInBody,
 ) -> Result<Response, ApiError> {
     let action = if erase { Action::Erase } else { Action::Tombstone };
-    match conditions.propose(&scope, &id, if_version, action).await? {
+    match conditions.propose(&scope, &id, expected, action).await? {
         Outcome::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
         Outcome::Erased { index } => {
             Ok(response::json(StatusCode::ACCEPTED, &Erasing { erasure: erasure_number(&id, index) }))

@@ -41,7 +41,7 @@ pub(crate) async fn patch(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (patch, if_version) = request::metadata_patch(&body.bytes)?;
+    let (patch, expected) = request::metadata_patch(&body.bytes)?;
     let keys = || fields_of(std::str::from_utf8(&patch).unwrap_or_default());
     if let Some(reserved) = keys().find(|key| RESERVED_KEYS.contains(&&*key.name)) {
         let message = format!("metadata.{} belongs to the server or an adapter", reserved.name);
@@ -66,7 +66,7 @@ pub(crate) async fn patch(
     let keeps_nulls = keys().any(|key| key.value == "null" && appended.contains(&key.name));
     let action =
         Action::PatchEvent(PatchEvent { seq: event.seq, at_version, patch: patch.clone(), keeps_nulls });
-    let (seq, version) = match conditions.propose(&scope, &id, if_version, action).await {
+    let (seq, version) = match conditions.propose(&scope, &id, expected, action).await {
         Ok(Outcome::Written(Written { seqs, version, .. })) => {
             (seqs.first().copied().unwrap_or(event.seq), version)
         }

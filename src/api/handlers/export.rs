@@ -52,17 +52,17 @@ pub(super) async fn lines(
             selection: query.selection,
             ..EventsQuery::only(u64::MAX)
         };
-        let page = scope.app.shards.events(&id, oldest, options).await?.ok_or(ApiError::NotFound)?;
+        let page = scope.shards().events(&id, oldest, options).await?.ok_or(ApiError::NotFound)?;
         query.from_seq = page.events.first().and_then(|event| i64::try_from(event.seq).ok());
     }
     query.limit = CHUNK_EVENTS;
     query.limit_bytes = CHUNK_BYTES;
     // Read before the response begins, so that errors can still be reported.
-    let first = scope.app.shards.events(&id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
+    let first = scope.shards().events(&id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
     check_generation(&first, found_at)?;
     check_branch(&query, &first)?;
     fix_range(&mut query, first.last_seq);
-    let shards = scope.app.shards.clone();
+    let shards = scope.shards().clone();
     let version = first.version;
     let first_version = first.first_version;
     let mut export = Export {
@@ -85,7 +85,7 @@ pub(super) async fn lines(
         Ok::<_, io::Error>(chunk.map(|chunk| (chunk, export)))
     });
     let mut response = Response::new(Body::from_stream(chunks));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::NDJSON));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::NDJSON_UTF8));
     response.headers_mut().insert(FIRST_VERSION, first_version.into());
     Ok(response)
 }

@@ -29,7 +29,7 @@ pub(crate) async fn read(
     _: AcceptsJson,
     uri: Uri,
 ) -> Result<Response, ApiError> {
-    let shards = &scope.app.shards;
+    let shards = scope.shards();
     let options = ReadOptions::default();
     let at_version = Query::new(uri.query()).number("at_version", 0..=u64::MAX)?;
     let at_version = match at_version {

@@ -195,11 +195,12 @@ pub(crate) fn list_doc() -> Operation {
             "Only conversations whose queue has this state.",
         )
         .query(
-            "metadata.KEY",
-            Kind::Text,
-            "Only conversations whose metadata has this value under KEY, or an array with it. May be repeated.",
+            "metadata",
+            Kind::Texts,
+            "Only conversations whose metadata has these values, or arrays with them: `metadata[KEY]=VALUE`, \
+             or `metadata.KEY=VALUE`.",
         )
-        .query("not.metadata.KEY", Kind::Text, "Excludes the conversations that `metadata.KEY` would select.")
+        .query("not.metadata", Kind::Texts, "Excludes the conversations that `metadata` would select.")
         .search()
         .limit()
         .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")

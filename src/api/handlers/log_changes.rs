@@ -88,7 +88,7 @@ pub(crate) async fn read(
     _: AcceptsJson,
     Params(EditsRequest { at_version, is_for_copy, options }): Params<EditsRequest>,
 ) -> Result<Response, ApiError> {
-    let found = scope.app.shards.edits(&id, at_version, options).await?;
+    let found = scope.shards().edits(&id, at_version, options).await?;
     let Edits { version, has_ids, edits, mut messages, patches, last_seq } =
         found.ok_or(ApiError::NotFound)?;
     if !is_for_copy {
@@ -126,13 +126,13 @@ pub(crate) async fn relate(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (relation, appends, if_version) = request::relation(&body.bytes)?;
+    let (relation, appends, expected) = request::relation(&body.bytes)?;
     let mut action = Action::Relate(relation);
-    let mut if_version = conditions.if_version(if_version)?;
+    let mut expected = conditions.expected(expected)?;
     if appends {
-        let planned = scope.app.shards.plan_copies(&id, relation).await?;
+        let planned = scope.shards().plan_copies(&id, relation).await?;
         let (copies, last_seq, current) = planned.ok_or(ApiError::NotFound)?;
-        let expected = *if_version.get_or_insert(current);
+        let expected = *expected.version.get_or_insert(current);
         if expected != current {
             return Err(ApiError::Conflict { expected, current });
         }
@@ -141,7 +141,7 @@ pub(crate) async fn relate(
         }
         action = Action::Write(Box::new(Write { copies, ..Write::default() }));
     }
-    match conditions.propose(&scope, &id, if_version, action).await? {
+    match conditions.propose(&scope, &id, expected, action).await? {
         Outcome::Written(written) => {
             Ok(response::json(StatusCode::OK, &Related { version: written.version }))
         }

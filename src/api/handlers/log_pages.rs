@@ -113,7 +113,7 @@ async fn page(
     if !is_reset && let Some(unchanged) = unchanged(scope, id, options, cached).await? {
         return Ok(unchanged);
     }
-    let (page, is_past_the_end) = first_page(&scope.app.shards, id, &mut query, options).await?;
+    let (page, is_past_the_end) = first_page(scope.shards(), id, &mut query, options).await?;
     let reset = is_reset || is_past_the_end;
     one_event::check_generation(&page, found_at)?;
     let response =
@@ -170,7 +170,7 @@ async fn poll(
 ) -> Result<Response, ApiError> {
     let EventsRequest { mut query, format, options, found_at, links, is_reset, .. } = request;
     let permit = StreamPermit::take(scope)?;
-    let shards = &scope.app.shards;
+    let shards = scope.shards();
     // Watch before the first read: a replica on this node may get entries late until it reports that somebody
     // follows a conversation.
     let watcher = shards.watch(id)?;
@@ -447,12 +447,7 @@ impl FromQuery for TailRequest {
 fn page_bytes(scope: &Scope, links: bool) -> u64 {
     // The page may come from another node, which sends it with the files, so the limit between nodes applies.
     if links {
-        scope
-            .app
-            .shards
-            .window_bytes_max()
-            .saturating_sub(1 << 20)
-            .clamp(PAGE_BYTES_MAX, LINKED_PAGE_BYTES_MAX)
+        scope.shards().window_bytes_max().saturating_sub(1 << 20).clamp(PAGE_BYTES_MAX, LINKED_PAGE_BYTES_MAX)
     } else {
         PAGE_BYTES_MAX
     }
@@ -483,7 +478,7 @@ pub(super) async fn unchanged(
     if !cached.is_conditional() {
         return Ok(None);
     }
-    let description = scope.app.shards.describe(id, options).await?.ok_or(ApiError::NotFound)?;
+    let description = scope.shards().describe(id, options).await?.ok_or(ApiError::NotFound)?;
     let revision = Revision::from(&description);
     Ok(cached.has(revision).then(|| cached.not_modified(revision)))
 }
@@ -492,7 +487,7 @@ pub(super) async fn unchanged(
 /// changed since, because the newer ETag would later mark this stale page as current.
 pub(super) async fn revision(scope: &Scope, id: &ConversationId, version: u64) -> Option<Revision> {
     let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
-    let described = scope.app.shards.describe(id, options).await.ok()??;
+    let described = scope.shards().describe(id, options).await.ok()??;
     Some(Revision::from(&described)).filter(|revision| revision.version == version)
 }
 

@@ -79,10 +79,10 @@ pub(crate) async fn redact(
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
-    VersionInBody(if_version): VersionInBody,
+    VersionInBody(expected): VersionInBody,
 ) -> Result<Response, ApiError> {
     let Target { event, version, .. } = target(&scope, &id, name.clone(), ReadOptions::default()).await?;
-    let first = conditions.propose(&scope, &id, if_version, redaction(&event, version)?).await?;
+    let first = conditions.propose(&scope, &id, expected, redaction(&event, version)?).await?;
     let Outcome::Redacted { mut index, mut version, mut summaries } = first else {
         return Err(ApiError::unexpected(first));
     };
@@ -98,7 +98,7 @@ pub(crate) async fn redact(
         if !copy.is_lost && is_redacted(&copy.event.body) {
             continue;
         }
-        match scope.app.shards.propose(&id, redaction(&copy.event, version)?).await? {
+        match scope.shards().propose(&id, redaction(&copy.event, version)?).await? {
             Outcome::Redacted { index: at, version: now, summaries: covering } => {
                 index = at;
                 version = now;
@@ -165,7 +165,7 @@ async fn others(
     let mut others = BTreeSet::from_iter(page.events.into_iter().flat_map(|event| event.other_texts));
     let mut searched = Ok(());
     if let EventName::Id(event_id) = name {
-        let shards = &scope.app.shards;
+        let shards = scope.shards();
         searched = shards.find_all_events(id, event_id).await.map(|all| others.extend(all));
         if searched.is_err()
             && let Some(found) = shards.find_event(id, event_id, at_least(version)).await?
@@ -258,7 +258,7 @@ pub(super) async fn find(
 ) -> Result<(Option<u64>, ReadOptions), ApiError> {
     let is_shared = scope.principal.shared_version().is_some();
     let options = if is_shared { ReadOptions::default() } else { options };
-    let found = scope.app.shards.find_event(id, event_id, options).await?.ok_or(ApiError::NotFound)?;
+    let found = scope.shards().find_event(id, event_id, options).await?.ok_or(ApiError::NotFound)?;
     let as_fresh = at_least(found.version);
     if scope.principal.view() == View::All && !is_shared {
         return Ok((found.seq, as_fresh));

@@ -94,7 +94,7 @@ pub(crate) async fn search(
 ) -> Result<Response, ApiError> {
     let outside = ApiError::Forbidden("The calling conversation does not have the metadata of the scope");
     let others = filters.others_of(&scope, id).await?.ok_or(outside)?;
-    let shards = &scope.app.shards;
+    let shards = scope.shards();
     let found = match wanted {
         Ok(Wanted::Hits { query, period, offset }) => {
             let write = move |writer: PageWriter<'_>| match query {
@@ -134,7 +134,7 @@ pub(crate) async fn expand(
     let first_read = references.len() - within_limits(&references);
     let hits = references[first_read..].iter().flatten().flat_map(|reference| reference.hits.clone());
     let found = match filters.others_of(&scope, id).await? {
-        Some(others) => scope.app.shards.expand(&others, hits.collect()).await,
+        Some(others) => scope.shards().expand(&others, hits.collect()).await,
         None => HashMap::new(),
     };
     let write = move || {
@@ -190,7 +190,7 @@ impl Filters {
     /// ID does not expose another user's history.
     async fn others_of(self, scope: &Scope, calling: ConversationId) -> Result<Option<Others>, ApiError> {
         let Filters { stated, not_metadata } = self;
-        let described = scope.app.shards.describe(&calling, ReadOptions::default()).await?;
+        let described = scope.shards().describe(&calling, ReadOptions::default()).await?;
         let described = described.ok_or(ApiError::NotFound)?;
         let prefix = scope.principal.prefix().map(str::to_owned);
         let searcher = scope.principal.searcher((&prefix, &stated));

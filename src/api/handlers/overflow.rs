@@ -11,7 +11,7 @@ use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
-use crate::api::wire::request::OverflowReport;
+use crate::api::wire::request::{Expected, OverflowReport};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome, OverBudget, WindowQuery, Written};
 use crate::formats::overflow::Overflow;
@@ -50,13 +50,13 @@ pub(crate) async fn report(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let OverflowReport { receipt, overflow, added_tokens, if_version } = OverflowReport::parse(&body.bytes)?;
+    let OverflowReport { receipt, overflow, added_tokens, expected } = OverflowReport::parse(&body.bytes)?;
     let overflow = overflow.ok_or(ApiError::NotAnOverflow)?;
     // A tokens-per-minute limit applies to later requests, even if this window cannot explain the excess.
     let per_minute = overflow.context_tokens.filter(|_| overflow.is_per_minute);
     let max_tokens = overflow.max_tokens(receipt, added_tokens.into()).or(per_minute);
     let max_tokens = max_tokens.ok_or(ApiError::NotAnOverflow)?;
-    let recorded = record(&scope, &id, conditions, if_version, max_tokens).await?;
+    let recorded = record(&scope, &id, conditions, expected, max_tokens).await?;
     Ok(response::json(StatusCode::OK, &recorded.explained(&scope, &id, overflow, receipt).await))
 }
 
@@ -76,7 +76,7 @@ impl OverflowRecorded {
             ..WindowQuery::default()
         };
         // The report is recorded, so it succeeds even if this read fails.
-        let window = scope.app.shards.window_since(id, smaller, self.version).await.ok().flatten();
+        let window = scope.shards().window_since(id, smaller, self.version).await.ok().flatten();
         let over_budget = window.and_then(|window| window.over_budget);
         let over_budget =
             over_budget.map(|OverBudget { seq, token_count, .. }| RequiredMessage { seq, token_count });
@@ -89,10 +89,10 @@ pub(super) async fn record(
     scope: &Scope,
     id: &ConversationId,
     conditions: Preconditions,
-    if_version: Option<u64>,
+    expected: Expected,
     max_tokens: u64,
 ) -> Result<OverflowRecorded, ApiError> {
-    match conditions.propose(scope, id, if_version, Action::Overflow { max_tokens }).await? {
+    match conditions.propose(scope, id, expected, Action::Overflow { max_tokens }).await? {
         Outcome::Written(Written { version, .. }) => Ok(OverflowRecorded {
             version,
             max_tokens,

@@ -52,7 +52,7 @@ pub(crate) async fn plan_to_fit(
     Params(FitRequest { plan: mut request, format }): Params<FitRequest>,
     BatchBody(call): BatchBody,
 ) -> Result<Response, ApiError> {
-    let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
+    let described = scope.shards().describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
     let (whole, model) = WholeRequest::read(
         &scope.app.body_parser,
         &call,
@@ -79,7 +79,7 @@ async fn respond(
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
     let (is_alias, template) = (rules.is_unknown(), rules.template());
     let asked = CompactionRead { query, estimator, model, is_alias, template, converted };
-    let step = scope.app.shards.compaction(id, asked, options).await?;
+    let step = scope.shards().compaction(id, asked, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };

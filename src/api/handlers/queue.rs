@@ -54,7 +54,7 @@ pub(super) async fn prepare(scope: &Scope, id: &ConversationId, write: &mut Writ
     } else if write.mixes_turn_and_tools() {
         "A user message cannot be queued together with tool calls or results. Append those separately"
     } else {
-        write.queue = Some(scope.app.shards.interrupted_seq(id).await?);
+        write.queue = Some(scope.shards().interrupted_seq(id).await?);
         return Ok(());
     };
     Err(ApiError::InvalidRequest(fault.into()))
@@ -78,7 +78,7 @@ pub(crate) async fn read(
     let format = Query::new(uri.query()).format()?;
     let viewer = scope.viewer(&id, false);
     let QueuePage { version, state, messages } =
-        scope.app.shards.queue(&id, options).await?.ok_or(ApiError::NotFound)?;
+        scope.shards().queue(&id, options).await?.ok_or(ApiError::NotFound)?;
     let as_event = |Queued { number, queued_at_ms, message, .. }| StoredEvent {
         seq: number,
         body: message.body,
@@ -124,12 +124,12 @@ pub(crate) async fn take(
     _: AcceptsJson,
     Params(take): Params<TakeQueued>,
     conditions: Preconditions,
-    VersionInBody(if_version): VersionInBody,
+    VersionInBody(expected): VersionInBody,
 ) -> Result<Response, ApiError> {
     if let Some((reply, _)) = &take.by {
-        scope.app.shards.check_between_rounds(&id, reply).await?;
+        scope.shards().check_between_rounds(&id, reply).await?;
     }
-    match conditions.without_stop().propose(&scope, &id, if_version, Action::TakeQueued(take)).await? {
+    match conditions.without_stop().propose(&scope, &id, expected, Action::TakeQueued(take)).await? {
         Outcome::Written(Written { seqs, version, .. }) => {
             Ok(response::json(StatusCode::OK, &QueueTaken { version, seqs }))
         }
@@ -163,11 +163,11 @@ pub(crate) async fn withdraw(
     _: AcceptsJson,
     uri: Uri,
     conditions: Preconditions,
-    VersionInBody(if_version): VersionInBody,
+    VersionInBody(expected): VersionInBody,
 ) -> Result<Response, ApiError> {
     let number = scope.param(uri.path(), "queued").unwrap_or_default();
     let number = whole_number("The number of a queued message", &number, 0..=u64::MAX)?;
-    respond(StatusCode::OK, conditions.propose(&scope, &id, if_version, Action::Withdraw { number }).await?)
+    respond(StatusCode::OK, conditions.propose(&scope, &id, expected, Action::Withdraw { number }).await?)
 }
 
 /// Withdraws the queued messages with an ID, and advances `version`. Returns true if one has to stay, because
@@ -178,7 +178,7 @@ pub(super) async fn withdraw_by_id(
     event_id: &str,
     version: &mut u64,
 ) -> Result<bool, ApiError> {
-    let shards = &scope.app.shards;
+    let shards = scope.shards();
     let Some(page) = shards.queue(id, ReadOptions::default()).await? else { return Ok(false) };
     let has_id = |queued: &Queued| id_digest(&queued.message.body) == Some(EventId::digest(event_id));
     let mut is_still_queued = false;

@@ -122,7 +122,7 @@ async fn events(
     query: EventsQuery,
     options: ReadOptions,
 ) -> Result<EventPage, ApiError> {
-    scope.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)
+    scope.shards().events(id, query, options).await?.ok_or(ApiError::NotFound)
 }
 
 /// Runs `work` on a blocking thread, because a message may be megabytes long.

@@ -12,7 +12,7 @@ use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
-use crate::api::wire::request::{CallStage, RecoveryReport};
+use crate::api::wire::request::{CallStage, Expected, RecoveryReport};
 use crate::api::wire::response;
 use crate::conversation::{self, ConversationId, NO_LIMIT, Outcome, Write};
 use crate::formats::fallback::{Attempt, Limit, Probe, Recipe, Rejection, Retry, Step};
@@ -54,9 +54,9 @@ pub(crate) async fn report(
             CallStage::Failed(rejection) => failed(&scope, &id, conditions, report, rejection).await?,
             CallStage::Succeeded => succeeded(&scope, &id, conditions, report).await?,
         },
-        None => {
-            overflow::record(&scope, &id, conditions, None, NO_LIMIT).await.map(|_| Recovery::default())?
-        }
+        None => overflow::record(&scope, &id, conditions, Expected::default(), NO_LIMIT)
+            .await
+            .map(|_| Recovery::default())?,
     };
     Ok(response::json(StatusCode::OK, &recovery))
 }
@@ -89,7 +89,7 @@ async fn announced(scope: &Scope, id: &ConversationId, report: RecoveryReport) -
         ..Write::default()
     };
     // The version keeps this write from rewinding a message that has arrived since the read.
-    match scope.app.shards.write(id, write, Some(page.version)).await? {
+    match scope.shards().write(id, write, Some(page.version)).await? {
         Outcome::Written(_) => Ok(Recovery::default()),
         Outcome::Rejected(conversation::Rejection::IdempotencyConflict) => {
             let retry = Retry::Exactly(Recipe::default(), Limit::None).to_string();
@@ -135,7 +135,7 @@ async fn failed(
             "The call asks for so much output that no request fits. Lower its limit of output tokens.";
         return Ok(Recovery { reason, message: Some(message.into()), ..Recovery::default() });
     };
-    let recorded = overflow::record(scope, id, conditions, None, max_tokens).await?;
+    let recorded = overflow::record(scope, id, conditions, Expected::default(), max_tokens).await?;
     let overflow = Some(recorded.explained(scope, id, figures, report.receipt).await);
     Ok(Recovery { retry, reason, overflow, ..Recovery::default() })
 }
@@ -155,7 +155,7 @@ async fn succeeded(
         // The halved request succeeded, which shows that the size caused the rejection.
         let preamble = report.receipt.reserved.map_or(0, |reserved| reserved.preamble);
         let max_tokens = preamble + u64::from(budget_tokens) + u64::from(report.added_tokens);
-        overflow = Some(overflow::record(scope, id, conditions, None, max_tokens).await?);
+        overflow = Some(overflow::record(scope, id, conditions, Expected::default(), max_tokens).await?);
     }
     let step = if recipe.step == Step::First { "overflow" } else { recipe.step.name() };
     scope.app.metrics.recoveries.of(position(&RECOVERIES, step)).inc();

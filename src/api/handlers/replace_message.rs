@@ -59,9 +59,9 @@ pub(crate) async fn edit(
         let idempotency = request.idempotency;
         let from_bodies = FromBodies::default();
         let edit = EditEvent { seq, at_version, message, content, idempotency, from_bodies };
-        Ok((edit, request.if_version, request.if_replying))
+        Ok((edit, request.expected, request.if_replying))
     };
-    let (mut edit, if_version, if_replying) = scope.app.body_parser.parse(&body, read).await?;
+    let (mut edit, expected, if_replying) = scope.app.body_parser.parse(&body, read).await?;
     let mut conditions = conditions.with_if_replying(if_replying)?;
     // The state machine knows only the redactions made in this conversation, not those inherited through a
     // fork or an import. So add a precondition that always fails, which only an idempotent retry bypasses.
@@ -74,8 +74,8 @@ pub(crate) async fn edit(
         }
     }
     scope.app.uploads.admit(std::slice::from_ref(&edit.message)).await?;
-    edit.from_bodies = scope.app.shards.trimmed_after(&id, seq).await?;
-    match conditions.propose(&scope, &id, if_version, Action::Edit(Box::new(edit))).await? {
+    edit.from_bodies = scope.shards().trimmed_after(&id, seq).await?;
+    match conditions.propose(&scope, &id, expected, Action::Edit(Box::new(edit))).await? {
         Outcome::Written(Written { seqs, version, deduped, .. }) => {
             let seq = seqs.first().copied().unwrap_or_default();
             Ok(response::json(StatusCode::OK, &Edited { version, seq, changed: !deduped }))

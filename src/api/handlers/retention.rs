@@ -20,8 +20,8 @@ pub(crate) async fn set(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (period, if_version) = request::retention_period(&body.bytes)?;
-    settled(&scope, &id, conditions.propose(&scope, &id, if_version, Action::Retain(Some(period))).await?)
+    let (period, expected) = request::retention_period(&body.bytes)?;
+    settled(&scope, &id, conditions.propose(&scope, &id, expected, Action::Retain(Some(period))).await?)
 }
 
 pub(crate) async fn cancel(
@@ -29,7 +29,7 @@ pub(crate) async fn cancel(
     Id(id): Id,
     conditions: Preconditions,
 ) -> Result<Response, ApiError> {
-    match conditions.propose(&scope, &id, None, Action::Retain(None)).await? {
+    match conditions.propose(&scope, &id, request::Expected::default(), Action::Retain(None)).await? {
         Outcome::Settled { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
         other => Err(ApiError::unexpected(other)),
     }

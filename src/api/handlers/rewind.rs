@@ -22,12 +22,12 @@ pub(crate) async fn rewind(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let Rewind { to_seq, format, if_version, idempotency, if_replying } = Rewind::parse(&body.bytes)?;
+    let Rewind { to_seq, format, expected, idempotency, if_replying } = Rewind::parse(&body.bytes)?;
     let conditions = conditions.with_if_replying(if_replying)?;
     if conditions.if_replying() == IfReplying::Proceed {
         return Err(ApiError::InvalidRequest("if_replying of a rewind must be reject or stop".into()));
     }
-    let outcome = conditions.propose(&scope, &id, if_version, Action::rewind(to_seq, idempotency)).await?;
+    let outcome = conditions.propose(&scope, &id, expected, Action::rewind(to_seq, idempotency)).await?;
     let Outcome::Rewound { version, from_seq, to_seq, earlier } = outcome else {
         return Err(ApiError::unexpected(outcome));
     };
@@ -75,7 +75,7 @@ async fn read(
         ..EventsQuery::default()
     };
     let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
-    let mut page = scope.app.shards.events(id, query, options).await.ok()??;
+    let mut page = scope.shards().events(id, query, options).await.ok()??;
     let is_earlier = |seq| earlier.iter().any(|(from, to)| (*from..=*to).contains(&seq));
     page.events.retain(|event| !is_earlier(event.seq));
     Some(page)

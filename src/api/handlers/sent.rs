@@ -165,8 +165,7 @@ pub(crate) async fn read(
         sent.preamble_digest = preamble.map(|digest| format!("{digest:04x}"));
         if manifest.last_seq() < reply.seq {
             let query = SentQuery { manifest, cursor, limit, limit_bytes: PAGE_BYTES_MAX };
-            let page =
-                scope.app.shards.sent(&id, query, at_least(version)).await?.ok_or(ApiError::NotFound)?;
+            let page = scope.shards().sent(&id, query, at_least(version)).await?.ok_or(ApiError::NotFound)?;
             is_complete = knows_all(&page);
             sent.fill(page, &scope.viewer(&id, links))
                 .map_err(|error| ApiError::Internal(format!("a message cannot be read: {error}")))?;

@@ -11,7 +11,7 @@ use crate::api::error::{ApiError, BATCH_SETTING};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
-use crate::api::wire::request::{self, Message, SharedVersion};
+use crate::api::wire::request::{self, Expected, Message, SharedVersion};
 use crate::conversation::{Action, ConversationId, Outcome, Put, Rejection, Write, Written};
 use crate::formats::approvals::{without_approvals, without_parts};
 use crate::formats::json::{get_field, items};
@@ -23,7 +23,7 @@ pub(super) async fn create(
     scope: &Scope,
     id: &ConversationId,
     conditions: Preconditions,
-    if_version: Option<u64>,
+    expected: Expected,
     shared: &SharedVersion,
     settings: Put,
 ) -> Result<Outcome, ApiError> {
@@ -49,11 +49,11 @@ pub(super) async fn create(
     let write = Write { messages, event_ids, idempotency, create, keep_ids: true, ..Write::default() };
     match conditions
         .if_absent()
-        .propose_or_create(scope, id, if_version, Action::Write(Box::new(write)))
+        .propose_or_create(scope, id, expected, Action::Write(Box::new(write)))
         .await?
     {
         Outcome::Written(Written { version, deduped, .. }) if !(deduped && is_empty) => {
-            let description = scope.app.shards.describe(id, at_least(version)).await?;
+            let description = scope.shards().describe(id, at_least(version)).await?;
             let description = description.ok_or(ApiError::NotFound)?;
             Ok(Outcome::Settled { created: !deduped, changed: !deduped, description })
         }
@@ -69,7 +69,7 @@ pub(super) async fn create(
 
 /// The messages that the token shows, as a JSON array.
 async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError> {
-    let shards = &scope.app.shards;
+    let shards = scope.shards();
     let options = ReadOptions::default();
     let limit_bytes = scope.app.limits.batch_bytes;
     if shared.fingerprint.is_some()

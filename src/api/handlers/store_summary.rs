@@ -15,7 +15,7 @@ use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::request::{Compact, CompactOptions};
+use crate::api::wire::request::{Compact, CompactOptions, Expected};
 use crate::api::wire::response;
 use crate::conversation::{
     Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, Rejection, Relation,
@@ -40,8 +40,8 @@ pub(crate) async fn compact(
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
     let body = returned::with_files(&scope, body, Purpose::Store).await?;
-    let expected = conditions.expected_version(&scope, &id).await?;
-    let compaction = parse(&scope, &body, one_bytes_max, conditions, expected).await?;
+    let matched = conditions.expected_version(&scope, &id).await?;
+    let compaction = parse(&scope, &body, one_bytes_max, conditions, matched).await?;
     // A copy of a log repeats its compactions as they were recorded.
     let removal = if is_for_copy { None } else { compaction.remove_versions(&scope, &id).await? };
     let outcome = match removal {
@@ -53,7 +53,7 @@ pub(crate) async fn compact(
             scope.app.metrics.compaction_requests_total.inc();
             Ok(response::json(StatusCode::OK, &Compacted { version }))
         }
-        other => Err(precondition::rejection(expected, other)),
+        other => Err(precondition::rejection(matched, other)),
     }
 }
 
@@ -79,7 +79,7 @@ impl FromQuery for ForCopy {
 struct Compaction {
     range: CompactRange,
     replacement: Vec<NewMessage>,
-    if_version: Option<u64>,
+    expected: Expected,
     options: CompactOptions,
 }
 
@@ -88,15 +88,16 @@ async fn parse(
     body: &Received,
     one_bytes_max: usize,
     conditions: Preconditions,
-    expected: Option<u64>,
+    matched: Option<u64>,
 ) -> Result<Compaction, ApiError> {
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         let mut summary = String::new();
-        let Compact { range, replacement, estimator, if_version, options } =
+        let Compact { range, replacement, estimator, expected, options } =
             Compact::parse(bytes, one_bytes_max, &mut summary)?;
         let replacement = counter.count(replacement, estimator)?;
-        let if_version = precondition::agreed(conditions.if_version(if_version)?, expected)?;
-        Ok(Compaction { range, replacement, if_version, options })
+        let mut expected = conditions.expected(expected)?;
+        expected.version = precondition::agreed(expected.version, matched)?;
+        Ok(Compaction { range, replacement, expected, options })
     };
     scope.app.body_parser.parse(body, read).await
 }
@@ -116,7 +117,7 @@ impl Compaction {
         }
         let removal = Relation { kind: RelationKind::Removed, from_seq, to_seq, of_seq: from_seq };
         let query = EventsQuery { to_seq: Some(to_seq), skip_rewound: true, ..EventsQuery::only(from_seq) };
-        let page = match scope.app.shards.events(id, query, ReadOptions::default()).await {
+        let page = match scope.shards().events(id, query, ReadOptions::default()).await {
             // The range has an event of the transcript, whose body was trimmed.
             Err(ReadError::ArchiveUnavailable(_)) => None,
             page => page?,
@@ -124,8 +125,7 @@ impl Compaction {
         if !removal.is_valid() || page.is_none_or(|page| !page.events.is_empty() || to_seq > page.last_seq) {
             return Ok(None);
         }
-        let guard = Guard { version: self.if_version, ..Guard::default() };
-        Ok(Some(scope.app.shards.propose_if(id, guard, Action::Relate(removal)).await?))
+        Ok(Some(scope.shards().propose_if(id, self.expected.into(), Action::Relate(removal)).await?))
     }
 
     /// Proposes the compaction. If the range begins with the transcript's leading system message, that
@@ -134,9 +134,8 @@ impl Compaction {
     async fn propose(&self, scope: &Scope, id: &ConversationId) -> Result<Outcome, ApiError> {
         let CompactRange { from, to } = self.range;
         if let (true, Some(from_seq), Some(to_seq)) = (self.options.has_whole_rounds, from, to) {
-            let guard = Guard { version: self.if_version, ..Guard::default() };
             let removal = Action::RemoveRounds { from_seq, to_seq };
-            return Ok(scope.app.shards.propose_if(id, guard, removal).await?);
+            return Ok(scope.shards().propose_if(id, self.expected.into(), removal).await?);
         }
         if !self.options.replaces_system
             && let Some(system) = leading_system(scope, id).await?
@@ -160,7 +159,7 @@ impl Compaction {
         id: &ConversationId,
         range: CompactRange,
     ) -> Result<Outcome, ApiError> {
-        let is_guarded = self.if_version.is_some() || self.options.read_version.is_some();
+        let is_guarded = self.expected.version.is_some() || self.options.read_version.is_some();
         if let Some(checked) = self.check(scope, id, range).await?
             && !is_guarded
         {
@@ -171,7 +170,7 @@ impl Compaction {
                 outcome => return Ok(outcome),
             }
         }
-        self.write(scope, id, range, self.if_version).await
+        self.write(scope, id, range, self.expected.version).await
     }
 
     /// Fails if the summary would cause a [`Harm`]. Otherwise returns the version at which it was checked, or
@@ -191,9 +190,11 @@ impl Compaction {
         if draft.is_blank && read_version.is_some() {
             return Err(rejected(Harm::Blank));
         }
-        match scope.app.shards.check_summary(id, draft).await? {
+        match scope.shards().check_summary(id, draft).await? {
             // A failed `if_version` takes precedence, so let the write report the conflict.
-            Some((version, _)) if self.if_version.is_some_and(|expected| expected != version) => Ok(None),
+            Some((version, _)) if self.expected.version.is_some_and(|expected| expected != version) => {
+                Ok(None)
+            }
             Some((_, Some(harm))) => Err(rejected(harm)),
             checked => Ok(checked.map(|(version, _)| version)),
         }
@@ -208,18 +209,16 @@ impl Compaction {
     ) -> Result<Outcome, ApiError> {
         let replacement = self.replacement.clone();
         let read_version = self.options.read_version;
-        Ok(scope
-            .app
-            .shards
-            .propose(id, Action::summarise(range, replacement, if_version, read_version))
-            .await?)
+        let guard = Guard { transcript: self.expected.transcript, ..Guard::default() };
+        let summary = Action::summarise(range, replacement, if_version, read_version);
+        Ok(scope.shards().propose_if(id, guard, summary).await?)
     }
 }
 
 /// The seq of the system message that begins the transcript, if more events follow it.
 async fn leading_system(scope: &Scope, id: &ConversationId) -> Result<Option<u64>, ApiError> {
     let query = EventsQuery { to_seq: None, skip_rewound: true, ..EventsQuery::only(1) };
-    let page = match scope.app.shards.events(id, query, ReadOptions::default()).await {
+    let page = match scope.shards().events(id, query, ReadOptions::default()).await {
         // The first event was trimmed, so it is not a leading system message: those are never trimmed.
         Err(ReadError::ArchiveUnavailable(_)) => None,
         page => page?,

@@ -34,13 +34,13 @@ pub(crate) async fn switch(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let Switch { to_seq, if_version, if_replying } = Switch::parse(&body.bytes)?;
+    let Switch { to_seq, expected, if_replying } = Switch::parse(&body.bytes)?;
     let conditions = conditions.with_if_replying(if_replying)?;
     if conditions.if_replying().proceeds() {
         return Err(ApiError::InvalidRequest("if_replying of a switch must be reject or stop".into()));
     }
-    let switch = scope.app.shards.plan_switch(&id, to_seq).await?.ok_or(ApiError::NotFound)?;
-    match conditions.propose(&scope, &id, if_version, Action::Switch(switch)).await? {
+    let switch = scope.shards().plan_switch(&id, to_seq).await?.ok_or(ApiError::NotFound)?;
+    match conditions.propose(&scope, &id, expected, Action::Switch(switch)).await? {
         Outcome::Written(Written { seqs, version, deduped, .. }) => {
             let seq = seqs.first().copied().unwrap_or(to_seq);
             Ok(response::json(StatusCode::OK, &Switched { version, seq, changed: !deduped }))

@@ -21,7 +21,7 @@ use crate::api::precondition::Preconditions;
 use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::request::{self, Batch, SyncRequest};
+use crate::api::wire::request::{self, Batch, Expected, SyncRequest};
 use crate::api::wire::response;
 use crate::conversation::{
     Action, ConversationId, IfReplying, Outcome, Rejection, ReplyId, TakeQueued, Write, Written,
@@ -35,7 +35,7 @@ const ATTEMPTS_MAX: usize = 8;
 /// What a sync has changed.
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct Synced {
-    /// The version after the sync. Pass it as `if_version` when you begin the reply, and as the next
+    /// The version after the sync. Pass it as `if_transcript` when you begin the reply, and as the next
     /// `base_version`.
     version: u64,
     /// Identifies the history at `version`, if the request asked for it. Pass it as the next
@@ -97,7 +97,7 @@ pub(crate) async fn sync(
     let body = returned::with_files(&scope, body, Purpose::Sync(&id)).await?;
     let request = scope.app.body_parser.parse(&body, |bytes, _| Ok(SyncRequest::parse(bytes)?)).await?;
     let mut conditions = conditions.with_if_replying(request.if_replying)?;
-    let if_version = conditions.take_version(request.if_version)?;
+    let if_version = conditions.take_version(request.expected)?;
     let query = request.query;
     let request = Arc::new(request);
     let mut syncing = Syncing {
@@ -115,7 +115,7 @@ pub(crate) async fn sync(
             synced.appended.splice(..0, syncing.appended.drain(..));
             if syncing.request.wants_fingerprint {
                 // The sync is applied, so a failure here must not become its response.
-                let read = scope.app.shards.fingerprint(&id, synced.version, at_least(synced.version)).await;
+                let read = scope.shards().fingerprint(&id, synced.version, at_least(synced.version)).await;
                 synced.fingerprint = read.ok().flatten().map(|fingerprint| fingerprint.to_string());
             }
             let has_changed =
@@ -204,7 +204,13 @@ impl Syncing<'_> {
                 ..Write::default()
             }))
         };
-        match self.conditions.clone().without_stop().propose(self.scope, self.id, version, action).await? {
+        match self
+            .conditions
+            .clone()
+            .without_stop()
+            .propose(self.scope, self.id, Expected::version(version), action)
+            .await?
+        {
             Outcome::Written(written) => {
                 self.appended.extend(written.seqs.into_iter().filter(|_| turn > 0));
                 self.go_on_from(version);
@@ -223,7 +229,7 @@ impl Syncing<'_> {
     }
 
     async fn read(&self) -> Result<Option<ComparedLog>, ApiError> {
-        match self.scope.app.shards.compared(self.id, self.query).await {
+        match self.scope.shards().compared(self.id, self.query).await {
             Ok(None) if self.request.create.is_none() => Err(ApiError::NotFound),
             Err(ReadError::WindowTooLarge { bytes_max }) => {
                 Err(ApiError::TooMuchToCompare { limit: COMPARED_MAX, limit_bytes: bytes_max })
@@ -238,7 +244,7 @@ impl Syncing<'_> {
         let (Some(base), Some(log)) = (self.query.base_version, log) else { return Ok(()) };
         let is_known = match self.request.base_fingerprint {
             sent @ Some(_) if log.has_base => {
-                self.scope.app.shards.fingerprint(self.id, base, at_least(log.version)).await? == sent
+                self.scope.shards().fingerprint(self.id, base, at_least(log.version)).await? == sent
             }
             _ => base <= log.version,
         };
@@ -292,7 +298,10 @@ impl Syncing<'_> {
             let changes = write.changes_transcript();
             let action = Action::Write(Box::new(write));
             let guarded = if version.is_some() { conditions.clone() } else { conditions.clone().if_absent() };
-            let written = match guarded.propose_or_create(self.scope, self.id, version, action).await? {
+            let written = match guarded
+                .propose_or_create(self.scope, self.id, Expected::version(version), action)
+                .await?
+            {
                 Outcome::Written(written) => written,
                 other => return Err(ApiError::unexpected(other)),
             };
@@ -318,7 +327,7 @@ impl Syncing<'_> {
             return Ok(None);
         };
         let lookup = Action::Write(Box::new(Write { idempotency, ..Write::default() }));
-        match self.scope.app.shards.propose(self.id, lookup).await? {
+        match self.scope.shards().propose(self.id, lookup).await? {
             Outcome::Written(written) => {
                 Ok(is_earlier(&written, version).then(|| Synced::repeating(written)))
             }
@@ -328,7 +337,7 @@ impl Syncing<'_> {
 
     async fn stop(&self, replies: &[ReplyId]) -> Result<(), ApiError> {
         for reply in replies {
-            match self.scope.app.shards.stop_reply(self.id, reply).await {
+            match self.scope.shards().stop_reply(self.id, reply).await {
                 // If the stop is rejected, the next attempt finds out what has happened to the conversation.
                 Ok(_) | Err(ReplyError::Rejected(_)) => {}
                 Err(error) => return Err(error.into()),
@@ -376,7 +385,7 @@ fn plan(
     })?;
     // With `if_version: 0`, a caller only asks how its list compares.
     if let Some(why) = plan.lost_turn
-        && request.if_version != Some(0)
+        && request.expected.version != Some(0)
     {
         return Err(ApiError::MovedOn { why: MovedOn::History(why), version }.into());
     }

@@ -29,7 +29,7 @@ pub(crate) async fn read(
     _: AcceptsJson,
     Params(TranscriptRequest { query, format, options }): Params<TranscriptRequest>,
 ) -> Result<Response, ApiError> {
-    let page = scope.app.shards.events(&id, query, options).await?.ok_or(ApiError::NotFound)?;
+    let page = scope.shards().events(&id, query, options).await?.ok_or(ApiError::NotFound)?;
     if page.has_more {
         let what = "The transcript, which from_seq and to_seq can divide,".into();
         return Err(ApiError::TooLarge { what, limit_bytes: BYTES_MAX as usize, setting: None });

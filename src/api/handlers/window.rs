@@ -14,12 +14,12 @@ use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
 use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::windows::{self, Delta, WholeRequest, WindowParams};
+use crate::api::windows::{self, Delta, Instructions, WholeRequest, WindowParams, WindowResponse};
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
-use crate::conversation::{ConversationId, Revision, WindowQuery};
+use crate::conversation::{ConversationId, Description, Policy, Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{Probing, Retry};
@@ -53,63 +53,22 @@ pub(crate) async fn fit(
 async fn respond(
     scope: &Scope,
     id: &ConversationId,
-    request: WindowRequest,
+    mut request: WindowRequest,
     cached: ConditionalGet,
     call: Option<&Received>,
 ) -> Result<Response, ApiError> {
-    let started = Instant::now();
-    let mut window = request.window;
     // `if_version` and `If-None-Match` refer to the current version, even if the window is of an older one.
-    let described = scope.app.shards.describe(id, window.options).await?.ok_or(ApiError::NotFound)?;
-    let current = described.version;
+    let described = request.describe(scope, id).await?;
     let revision = Revision::from(&described);
-    request.check_version(current)?;
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
-    let mut model = request.model.clone();
     if let Some(call) = call {
-        let format = window.target.map(|target| target.format);
-        let asked = window.query.budget_tokens;
-        let (whole, posted_model) =
-            WholeRequest::read(&scope.app.body_parser, call, format, described.token_budget, asked).await?;
-        window.query.budget_tokens = Some(whole.budget_tokens);
-        window.query.reserved_tokens = Some(whole.reserved_tokens);
-        if let Some(posted) = whole.preamble {
-            window.query.preamble =
-                Some(xxh3_64_with_seed(&posted.to_le_bytes(), window.query.preamble.unwrap_or(0)));
-        }
-        window.query.names_recall |= whole.has_recall_tool;
-        window.target = window.target.map(|target| Target { has_tools: whole.has_tools, ..target });
-        window.whole = Some(whole);
-        model = posted_model.or(model);
+        request.fit_beside(scope, call, described.token_budget).await?;
     }
-    let model = model.filter(|model| model.len() <= NAME_BYTES_MAX);
-    let family = window.whole.and_then(|whole| whole.family).or(request.family);
-    let old_reasoning = window.whole.and_then(|whole| whole.old_reasoning).or(request.old_reasoning);
-    window.model = Model::of(model.as_deref(), family).with_stated(old_reasoning);
-    window.query.reasoning = window.model.binding;
-    let is_current = window.query.at_version.is_none();
-    let converted = request.converted.clone();
-    let rendered =
-        windows::render(&scope.app.shards, &scope.app.windows, id, window, model, converted, current).await?;
-    if is_current {
-        // The conversation may have changed since `if_version` was checked.
-        request.check_version(rendered.version)?;
-    }
-    let metrics = &scope.app.metrics;
-    metrics.window_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
-    metrics.snapshot_token_count.observe(rendered.used_tokens as f64);
-    if let Some(truncation) = rendered.truncation.filter(|_| is_current) {
-        metrics.truncated_windows.inc();
-        log_truncation(id, truncation);
-    }
-    let is_as_described = !is_current || rendered.version == current;
-    let body = match &request.delta {
-        Some(delta) => Body::from(delta.apply(&rendered)?),
-        None => rendered.into_body(),
-    };
-    let response = response::respond(StatusCode::OK, body);
+    let rendered = request.render(scope, id, &described).await?;
+    let is_as_described = request.window.query.at_version.is_some() || rendered.version == described.version;
+    let response = response::respond(StatusCode::OK, request.body(rendered)?);
     Ok(if is_as_described { cached.with_etag(response, revision) } else { response })
 }
 
@@ -139,6 +98,11 @@ pub(crate) fn read_doc() -> Operation {
 pub(crate) fn fit_doc() -> Operation {
     let summary = "Read what fits into a model's context alongside its instructions, tools and output";
     window_doc(describe("fit_window_to_send", summary))
+        .query(
+            "with_instructions",
+            Kind::Flag,
+            "With `format`: puts the posted instructions into the request. False by default.",
+        )
         .takes(body::<schema::ModelCall>(), false)
         .fails(&[400, 404, 408, 409, 413, 415])
 }
@@ -244,11 +208,27 @@ pub(crate) struct WindowRequest {
     /// A version check: the response is `409` unless this is the current version. A client that wants to skip
     /// an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
+    with_instructions: bool,
+    /// The posted instructions, if the request is to have them.
+    instructions: Option<Instructions>,
 }
 
 impl FromQuery for WindowRequest {
     fn from_query(params: &Query<'_>) -> Result<WindowRequest, ApiError> {
-        let format = params.format()?;
+        let with_instructions = params.flag("with_instructions", false)?;
+        WindowRequest::parse(params, params.format()?, with_instructions)
+    }
+}
+
+impl WindowRequest {
+    fn parse(
+        params: &Query<'_>,
+        format: Option<Format>,
+        with_instructions: bool,
+    ) -> Result<WindowRequest, ApiError> {
+        if with_instructions && format.is_none() {
+            return Err(ApiError::InvalidRequest("with_instructions=true requires a format".into()));
+        }
         let strict = params.flag("strict", false)?;
         let names = params.flag("names", false)?;
         if strict && format != Some(Format::OpenaiChat) {
@@ -309,11 +289,101 @@ impl FromQuery for WindowRequest {
             old_reasoning: params.choice("old_reasoning", &OldReasoning::CHOICES)?,
             delta: params.text("delta")?.map(Delta::parse).transpose()?,
             if_version,
+            with_instructions,
+            instructions: None,
         })
     }
-}
 
-impl WindowRequest {
+    /// Reads the parameters in the `call` of a begin, for a reply in this format. Also returns the rest of
+    /// `call`, which is the body of a `POST`.
+    pub(crate) fn in_call(call: &str, of_reply: Option<Format>) -> Result<(WindowRequest, String), ApiError> {
+        let of_body = ["model", "family", "old_reasoning", "instructions"];
+        Query::in_object(call, &of_body, |params| {
+            let required = || must_be("call.format", "a provider's format, if that of the reply is none");
+            let format = params.format()?.or(of_reply).ok_or_else(required)?;
+            WindowRequest::parse(params, Some(format), true)
+        })
+    }
+
+    /// Describes the conversation as freshly as the request asks.
+    pub(crate) async fn describe(&self, scope: &Scope, id: &ConversationId) -> Result<Description, ApiError> {
+        let described = scope.shards().describe(id, self.window.options).await?.ok_or(ApiError::NotFound)?;
+        self.check_version(described.version)?;
+        Ok(described)
+    }
+
+    /// Makes the window fit beside the rest of a model call. `token_budget` is the conversation's. Returns
+    /// the size of the model's context, if the call states it.
+    pub(crate) async fn fit_beside(
+        &mut self,
+        scope: &Scope,
+        call: &Received,
+        token_budget: u64,
+    ) -> Result<Option<u64>, ApiError> {
+        let window = &mut self.window;
+        let format = window.target.map(|target| target.format);
+        let asked = window.query.budget_tokens;
+        let (whole, model) =
+            WholeRequest::read(&scope.app.body_parser, call, format, token_budget, asked).await?;
+        window.query.budget_tokens = Some(whole.budget_tokens);
+        window.query.reserved_tokens = Some(whole.reserved_tokens);
+        if let Some(posted) = whole.preamble {
+            window.query.preamble =
+                Some(xxh3_64_with_seed(&posted.to_le_bytes(), window.query.preamble.unwrap_or(0)));
+        }
+        window.query.names_recall |= whole.has_recall_tool;
+        window.target = window.target.map(|target| Target { has_tools: whole.has_tools, ..target });
+        window.whole = Some(whole);
+        self.model = model.or(self.model.take());
+        if let Some(format) = format.filter(|_| self.with_instructions) {
+            self.instructions = Instructions::of(&call.bytes, format)?;
+        }
+        Ok(whole.context_tokens)
+    }
+
+    /// Renders the window of a conversation that was just described.
+    pub(crate) async fn render(
+        &self,
+        scope: &Scope,
+        id: &ConversationId,
+        described: &Description,
+    ) -> Result<WindowResponse, ApiError> {
+        let started = Instant::now();
+        let mut window = self.window;
+        let model = self.model.clone().filter(|model| model.len() <= NAME_BYTES_MAX);
+        let family = window.whole.and_then(|whole| whole.family).or(self.family);
+        let old_reasoning = window.whole.and_then(|whole| whole.old_reasoning).or(self.old_reasoning);
+        window.model = Model::of(model.as_deref(), family).with_stated(old_reasoning);
+        window.query.reasoning = window.model.binding;
+        let is_current = window.query.at_version.is_none();
+        let converted = self.converted.clone();
+        let cache = &scope.app.windows;
+        let rendered =
+            windows::render(scope.shards(), cache, id, window, model, converted, described.version).await?;
+        if is_current {
+            // The conversation may have changed since `if_version` was checked.
+            self.check_version(rendered.version)?;
+        }
+        let metrics = &scope.app.metrics;
+        metrics.window_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
+        metrics.snapshot_token_count.observe(rendered.used_tokens as f64);
+        if let Some(truncation) = rendered.truncation.filter(|_| is_current) {
+            metrics.truncated_windows.inc();
+            log_truncation(id, truncation);
+        }
+        let Some(instructions) = &self.instructions else { return Ok(rendered) };
+        let is_auto = Policy::parse(described.policy.clone()).is_ok_and(|policy| policy.auto().is_some());
+        Ok(instructions.add_to(rendered, is_auto))
+    }
+
+    /// The body of the response, without what `delta` says that the client has.
+    pub(crate) fn body(&self, rendered: WindowResponse) -> Result<Body, ApiError> {
+        Ok(match &self.delta {
+            Some(delta) => Body::from(delta.apply(&rendered)?),
+            None => rendered.into_body(),
+        })
+    }
+
     fn check_version(&self, current: u64) -> Result<(), ApiError> {
         match self.if_version {
             Some(expected) if expected != current => Err(ApiError::Conflict { expected, current }),

@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa::openapi::content::Content;
-use utoipa::openapi::path::{self, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::path::{
+    self, OperationBuilder, Parameter, ParameterBuilder, ParameterIn, ParameterStyle,
+};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
@@ -28,6 +30,8 @@ pub(crate) enum Kind {
     Within(u32, u32),
     Integer,
     Flag,
+    /// Texts by key, sent as `NAME[KEY]=TEXT`.
+    Texts,
 }
 
 impl Kind {
@@ -69,7 +73,13 @@ impl OperationDraft {
     pub(crate) fn id(self) -> OperationDraft {
         let text =
             "The conversation's ID: 1 to 512 bytes of UTF-8 without control characters, percent-encoded.";
-        self.path("id", Kind::Id, text)
+        let since = "A version that you have seen. The request fails with `409 erased` if the conversation \
+                     was cleared, erased or has expired since.";
+        self.path("id", Kind::Id, text).query("since", Kind::Number, since).responds(
+            409,
+            "Conflict",
+            body::<Error>(),
+        )
     }
 
     /// The path parameter that names an event.
@@ -106,6 +116,8 @@ impl OperationDraft {
             .parameter_in(location)
             .required(required)
             .description(Some(text))
+            .style(matches!(kind, Kind::Texts).then_some(ParameterStyle::DeepObject))
+            .explode(matches!(kind, Kind::Texts).then_some(true))
             .schema(Some(scalar(kind)))
             .build();
         self.builder = self.builder.parameter(parameter);
@@ -214,9 +226,15 @@ impl OperationDraft {
         .empty(304, "Nothing has changed since the response with that `ETag`.")
     }
 
-    /// Adds the header `If-Match` and the `412` response.
+    pub(crate) fn if_transcript(self) -> OperationDraft {
+        let text = "The request fails with `409 moved_on` if the transcript has changed since this version.";
+        self.query("if_transcript", Kind::Number, text)
+    }
+
+    /// Adds `if_transcript`, the header `If-Match` and the `412` response.
     pub(crate) fn guarded(self) -> OperationDraft {
-        self.header("If-Match", "Only if the conversation has not changed since a response with this `ETag`.")
+        self.if_transcript()
+            .header("If-Match", "Only if the conversation has not changed since a response with this `ETag`.")
             .responds(412, "The condition does not hold.", body::<Error>())
     }
 
@@ -305,6 +323,7 @@ fn scalar(kind: Kind) -> Schema {
         }
         Kind::Integer => json!({"type": "integer", "format": "int64"}),
         Kind::Flag => json!({"type": "boolean"}),
+        Kind::Texts => json!({"type": "object", "additionalProperties": {"type": "string"}}),
     };
     serde_json::from_value(schema).unwrap_or_default()
 }

@@ -33,7 +33,8 @@ impl Assembler for MessageAssembler {
             max_bytes: self.bytes_max,
             max_messages: BATCH_MAX,
         };
-        let assembled = assembly.of(reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok()));
+        let chunks = reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok());
+        let assembled = assembly.of(with_receipt_in_place(chunks.collect()));
         // A writer that relays chunks need not notice that its stream reported an error or broke off.
         if status == ReplyStatus::Completed && assembled.progress != Progress::Complete {
             status = ReplyStatus::Failed;
@@ -55,6 +56,27 @@ impl Assembler for MessageAssembler {
         let events = Write { messages, event_ids, ..Write::default() };
         Finished { status, events, report: is_reported.then(|| assembled.report.into()) }
     }
+}
+
+/// The note with which a writer ends its reply. A receipt comes first, on a line of its own.
+pub(super) fn note_with_receipt(receipt: Option<&str>, signal: Option<String>) -> Option<String> {
+    match receipt {
+        Some(receipt) => Some(format!("{receipt}\n{}", signal.unwrap_or_default())),
+        None => signal,
+    }
+}
+
+/// Moves the receipt of a [note](note_with_receipt) to the start of the last attempt, since a receipt counts
+/// for the output that follows it.
+fn with_receipt_in_place(mut chunks: Vec<&str>) -> Vec<&str> {
+    let note = chunks.last().filter(|note| matches!(Signal::parse(note), Some(Signal::Receipt(_))));
+    if let Some((receipt, signal)) = note.and_then(|note| note.split_once('\n')) {
+        chunks.pop();
+        let restart = chunks.iter().rposition(|chunk| Signal::parse(chunk) == Some(Signal::Restart));
+        chunks.insert(restart.map_or(0, |at| at + 1), receipt);
+        chunks.push(signal);
+    }
+    chunks
 }
 
 /// The signal that tells the assembler why a reply has failed.

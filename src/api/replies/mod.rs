@@ -1,16 +1,19 @@
-//! Streaming replies: `write` begins, fills and ends one, `pipe` does that with a provider's response body,
-//! `read` reports on replies, and `replay` sends the chunks of one. `stream::replies` has their frames on a
-//! conversation's stream.
+//! Streaming replies: `begin` begins one, `write` fills and ends it, `pipe` does that with a provider's
+//! response body, and `stop` stops it. `read` reports on replies, and `replay` sends the chunks of one.
+//! `stream::replies` has their frames on a conversation's stream.
 //!
 //! The layers below store chunks and formats as opaque bytes. Only this module gives them a meaning, which is
 //! why they call back to `assembler` for the finished message.
 
 mod assembler;
+pub(super) mod begin;
+mod ending;
 mod event_stream;
 mod lens;
 mod pipe;
 pub(super) mod read;
 pub(super) mod replay;
+pub(super) mod stop;
 pub(super) mod write;
 mod writer;
 
@@ -49,7 +52,7 @@ impl FromRequestParts<Scope> for ReplyName {
 
 /// Reads the current state of a reply.
 async fn find(scope: &Scope, id: &ConversationId, reply: &ReplyId) -> Result<ReplyInfo, ApiError> {
-    let page = scope.app.shards.reply(id, reply, None, ReadOptions::default()).await?;
+    let page = scope.shards().reply(id, reply, None, ReadOptions::default()).await?;
     page.ok_or(ApiError::NotFound)?.replies.pop().ok_or(ApiError::NoSuchReply)
 }
 

@@ -19,6 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::assembler::error_signal;
+use super::ending::Ending;
 use super::event_stream::{Event, EventReader};
 use super::writer::Writer;
 use super::{RETRY_PAUSE, find, read, write};
@@ -56,6 +57,7 @@ pub(super) async fn pipe(
     reply: &ReplyId,
     writer: Writer,
     from: u64,
+    ending: Ending,
     request: Request,
 ) -> Result<Response, ApiError> {
     require_no_encoding(request.headers())?;
@@ -70,6 +72,7 @@ pub(super) async fn pipe(
     }
     let pipe = Pipe { scope, id, reply, writer };
     let mut inlet = Inlet::new(request.into_body(), writer.format);
+    inlet.batch.extend(ending.receipt_chunk().map(Bytes::from));
     // Run in a separate task, so that received chunks are written even if the sender disconnects.
     let piped = tokio::spawn(async move {
         let _permit = permit;
@@ -78,7 +81,10 @@ pub(super) async fn pipe(
             outcome = pipe.relay(&mut inlet, from) => outcome,
         };
         let mut response = match outcome {
-            Ok(reply) => pipe.retried(|| read::respond(&pipe.scope, &pipe.id, &reply)).await.into_response(),
+            Ok(reply) => pipe
+                .retried(|| read::respond(&pipe.scope, &pipe.id, &reply, ending.with_messages))
+                .await
+                .into_response(),
             Err(error) => error.into_response(),
         };
         if inlet.state != State::Ended {
@@ -104,7 +110,7 @@ struct Pipe {
 impl Pipe {
     /// Writes the whole body, and ends the reply.
     async fn relay(&self, inlet: &mut Inlet, from: u64) -> Result<ReplyInfo, ApiError> {
-        let app = &self.scope.app;
+        let shards = self.scope.shards();
         let id = &self.id;
         let reply = &self.reply.id;
         let next = match self.write_all(inlet, from).await {
@@ -116,7 +122,7 @@ impl Pipe {
         let note = error.or(inlet.is_done.then(|| Signal::Done.to_chunk())).map(Bytes::from);
         let writer = self.writer.number;
         let end = || EndReply { writer, next: Some(next), failed, events: None, note: note.clone() };
-        self.retried(|| async { Ok(app.shards.end_reply(id, reply, Guard::default(), end()).await?) }).await
+        self.retried(|| async { Ok(shards.end_reply(id, reply, Guard::default(), end()).await?) }).await
     }
 
     /// Writes the body's chunks, numbered from `next`, and heartbeats. Returns the number after the last

@@ -4,20 +4,23 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use utoipa::ToSchema;
 
-use super::{RETRY_PAUSE, ReplyName, find};
+use super::{RETRY_PAUSE, ReplyName, find, format_named};
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::query::Wait;
 use crate::api::wire::response;
-use crate::conversation::{ConversationId, QueueState, ReplyInfo, ReplyStatus};
+use crate::conversation::{ConversationId, QueueState, ReplyEnd, ReplyInfo, ReplyStatus};
+use crate::formats::Format;
+use crate::formats::original::Original;
 use crate::formats::view::View;
-use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
+use crate::shards::{Consistency, EventsQuery, ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 /// The state of a reply. Once it has ended, this is its outcome, which also has the fields of the message's
 /// `metadata.reply`.
@@ -43,9 +46,13 @@ pub(crate) struct ReplyState {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::api::openapi::schema::QueueState>, nullable = false)]
     queue: Option<QueueState>,
-    /// If the queue is `due`: begin the next reply with this as `if_version`.
+    /// If the queue is `due`: begin the next reply with this as `if_transcript`.
     #[serde(skip_serializing_if = "Option::is_none")]
     due_version: Option<u64>,
+    /// With `messages=true`: the messages that the reply became, in its format.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<Map<String, Value>>>, nullable = false)]
+    messages: Option<Vec<Box<RawValue>>>,
     /// Why the model's output ended, in the same words for all formats.
     #[serde(skip_serializing_if = "Option::is_none")]
     finish_reason: Option<String>,
@@ -115,9 +122,10 @@ pub(super) async fn respond(
     scope: &Scope,
     id: &ConversationId,
     reply: &ReplyInfo,
+    with_messages: bool,
 ) -> Result<Response, ApiError> {
     let page = match reply.end {
-        Some(_) => scope.app.shards.reply_report(id, reply).await?,
+        Some(_) => scope.shards().reply_report(id, reply).await?,
         None => None,
     };
     let report = page.as_ref().and_then(|page| page.chunks.last());
@@ -126,7 +134,32 @@ pub(super) async fn respond(
         state.queue = page.queue;
         state.due_version = (page.queue == Some(QueueState::Due)).then_some(page.version);
     }
+    if let Some(end) = reply.end.as_ref().filter(|_| with_messages) {
+        state.messages = Some(messages(scope, id, end, format_named(&reply.format).of_messages()).await?);
+    }
     Ok(response::json(StatusCode::OK, &state))
+}
+
+/// Reads the messages of an ended reply, as their provider's SDK has them.
+async fn messages(
+    scope: &Scope,
+    id: &ConversationId,
+    end: &ReplyEnd,
+    format: Option<Format>,
+) -> Result<Vec<Box<RawValue>>, ApiError> {
+    // Another conversation with this ID would have other messages under these seqs.
+    let shards = scope.shards().since(id, end.version);
+    let options = ReadOptions { consistency: Consistency::Local, min_version: Some(end.version) };
+    let mut messages = Vec::new();
+    for seq in &end.seqs {
+        let page = shards.events(id, EventsQuery::only(*seq), options).await?;
+        let event = page.and_then(|mut page| page.events.pop()).ok_or(ApiError::NotFound)?;
+        let body = String::from_utf8_lossy(&event.body);
+        let original = format.and_then(|format| Original::of(&body, format));
+        let json = original.map_or_else(|| format!("{{{body}}}"), |original| original.message.to_string());
+        messages.push(RawValue::from_string(json).map_err(|error| ApiError::Internal(error.to_string()))?);
+    }
+    Ok(messages)
 }
 
 pub(crate) async fn list(
@@ -135,14 +168,14 @@ pub(crate) async fn list(
     _: AcceptsJson,
     Params(options): Params<ReadOptions>,
 ) -> Result<Response, ApiError> {
-    let page = scope.app.shards.replies(&id, options).await?.ok_or(ApiError::NotFound)?;
+    let page = scope.shards().replies(&id, options).await?.ok_or(ApiError::NotFound)?;
     let open = page.replies.iter().filter(|reply| reply.end.is_none()).map(|reply| OpenReply {
         id: reply.id.as_str(),
         format: &reply.format,
         status: status_of(reply),
         next: reply.next,
     });
-    let last = scope.app.shards.last_empty_reply(&id, options).await?.map(|(reply, report)| ReplyState {
+    let last = scope.shards().last_empty_reply(&id, options).await?.map(|(reply, report)| ReplyState {
         id: Some(reply.id.to_string()),
         ..ReplyState::new(&reply, Some(&report), scope.principal.view())
     });
@@ -173,7 +206,7 @@ pub(crate) async fn get(
             _ = timeout(wait, scope.app.closing.cancelled()) => find(&scope, &id, &reply).await?,
         },
     };
-    respond(&scope, &id, &state).await
+    respond(&scope, &id, &state, false).await
 }
 
 pub(crate) fn get_doc() -> Operation {
@@ -199,7 +232,7 @@ pub(super) async fn ended(
     id: &ConversationId,
     reply: &ReplyInfo,
 ) -> Result<ReplyInfo, ApiError> {
-    let mut reader = scope.app.shards.follow_reply(id, reply, None)?;
+    let mut reader = scope.shards().follow_reply(id, reply, None)?;
     loop {
         match news(scope, &mut reader).await? {
             ReplyNews::Ended(reply) => return Ok(reply),

@@ -66,6 +66,7 @@ pub(crate) async fn open(
     }
     let focus = lens.on(&reply);
     let replay = Replay {
+        // `since` is checked when the stream opens. Later, the stream ends with the reply.
         reader: scope.app.shards.follow_reply(&id, &reply, Some(0))?,
         memory: scope.app.unsent.for_stream(),
         from,
@@ -118,7 +119,7 @@ async fn current(
     resumed: Option<&ReplyId>,
     after_version: Option<u64>,
 ) -> Result<Option<ReplyInfo>, ApiError> {
-    let Some(page) = scope.app.shards.replies(id, ReadOptions::default()).await? else { return Ok(None) };
+    let Some(page) = scope.shards().replies(id, ReadOptions::default()).await? else { return Ok(None) };
     let is_meant = |reply: &ReplyInfo| match (resumed, &reply.end) {
         (Some(resumed), _) => reply.id == *resumed,
         (None, Some(end)) => after_version.is_some_and(|version| end.version > version),
@@ -128,7 +129,7 @@ async fn current(
     // Skip a finished reply that was rewound since. A page would show it after the messages that replaced it.
     let ended = reply.as_ref().and_then(|reply| reply.end.as_ref()).filter(|end| end.version < page.version);
     if let (None, Some(seq)) = (resumed, ended.and_then(|end| end.seqs.last())) {
-        let read = scope.app.shards.events(id, EventsQuery::only(*seq), ReadOptions::default()).await?;
+        let read = scope.shards().events(id, EventsQuery::only(*seq), ReadOptions::default()).await?;
         if read.is_none_or(|page| page.events.iter().all(|event| event.rewound)) {
             return Ok(None);
         }

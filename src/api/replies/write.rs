@@ -1,4 +1,4 @@
-//! Begins a reply, adds batches of chunks, and ends or stops it.
+//! Adds batches of chunks to a reply, and ends it.
 
 use std::time::Instant;
 
@@ -9,23 +9,24 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::assembler::{error_signal, report_of_failure};
+use super::assembler::{error_signal, note_with_receipt, report_of_failure};
+use super::ending::Ending;
 use super::writer::Writer;
 use super::{ReplyName, find, pipe, read};
 use crate::api::body_parser::Counter;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, BatchBody, Id, JsonBody, Params};
+use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::returned::{self, Purpose};
 use crate::api::scope::{Scope, StreamPermit};
-use crate::api::wire::query::Query;
-use crate::api::wire::request::{self, Begin, End};
+use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::request::{self, End};
 use crate::api::wire::response;
-use crate::conversation::{BeginReply, ConversationId, EndReply, Guard, ReplyId, ReplyStatus, Write};
+use crate::conversation::{ConversationId, EndReply, Guard, ReplyId, ReplyStatus, Write};
 use crate::formats::receipt::in_chunk;
-use crate::formats::reply::{Signal, rebuilding_chunks};
-use crate::shards::{Begun, Consistency, EventsQuery, ReadOptions};
+use crate::formats::reply::Signal;
+use crate::shards::{Consistency, ReadOptions};
 
 const WRITER: &str = "Required: the `writer` from the response to the `PUT`.";
 /// Preliminary tool results are sampled once a reply has more bytes than this.
@@ -33,102 +34,14 @@ const SAMPLED_FROM_BYTES: u64 = 32 << 20;
 /// The average number of bytes that a preliminary tool result takes once sampling has begun.
 const SAMPLED_CHUNK_BYTES: usize = 512;
 
-/// A reply that was begun or taken over.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct ReplyBegun {
-    /// The value to pass as `writer` with each write. Absent if the reply already existed and was not taken
-    /// over.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    writer: Option<String>,
-    /// The number of the next chunk.
-    next: u64,
-    /// Only without `writer`: the status of the reply.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<&'static str>,
-}
-
 /// The chunks are committed.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ChunksWritten {
     /// The number of the next chunk.
-    next: u64,
+    pub(super) next: u64,
     /// How many messages are queued. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<u64>,
-}
-
-pub(crate) async fn begin(
-    State(scope): State<Scope>,
-    Id(id): Id,
-    ReplyName(reply): ReplyName,
-    _: AcceptsJson,
-    conditions: Preconditions,
-    JsonBody(body): JsonBody,
-) -> Result<Response, ApiError> {
-    let Begin {
-        format,
-        estimator,
-        metadata,
-        idle_seconds,
-        continues,
-        take_over,
-        restart,
-        if_version,
-        if_replying,
-    } = Begin::parse(&body.bytes)?;
-    let guard = conditions.with_if_replying(if_replying)?.guard(if_version)?;
-    let chunks = match continues {
-        Some(seq) => rebuilt(&scope, &id, seq).await?,
-        None => Vec::new(),
-    };
-    let format = format.name().to_owned();
-    let begin = BeginReply { reply, format, estimator, metadata, idle_seconds, continues, chunks, take_over };
-    let (code, writer, reply) = match scope.app.shards.begin_reply(&id, guard, begin).await? {
-        Begun::New(reply) => {
-            scope.app.metrics.replies_begun_total.inc();
-            (StatusCode::CREATED, Some(Writer::of(&reply)), reply)
-        }
-        Begun::TakenOver(mut reply) => {
-            let writer = Writer::of(&reply);
-            if restart {
-                let signal = [Signal::Restart.to_chunk().into()];
-                reply.next = commit(&scope, &id, &reply.id, writer, reply.next, &signal).await?.next;
-            }
-            (StatusCode::OK, Some(writer), reply)
-        }
-        Begun::Repeated(reply) => (StatusCode::OK, None, reply),
-    };
-    let status = writer.is_none().then(|| read::status_of(&reply));
-    let writer = writer.map(|writer| writer.to_string());
-    Ok(response::json(code, &ReplyBegun { writer, next: reply.next, status }))
-}
-
-pub(crate) fn begin_doc() -> Operation {
-    describe("begin_reply_of_conversation", "Begin a reply, or take it over")
-        .id()
-        .reply()
-        .guarded()
-        .takes(body::<schema::BeginReply>(), true)
-        .responds(200, "Taken over, or begun before.", body::<ReplyBegun>())
-        .responds(201, "Begun.", body::<ReplyBegun>())
-        .fails(&[400, 404, 408, 409, 413, 415])
-}
-
-/// Returns the chunks that rebuild a continued message, for readers that do not have the message.
-async fn rebuilt(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Vec<Bytes>, ApiError> {
-    let query = EventsQuery {
-        from_seq: i64::try_from(seq).ok(),
-        to_seq: Some(seq),
-        limit: 1,
-        ..EventsQuery::default()
-    };
-    let page = scope.app.shards.events(id, query, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
-    let event = page.events.iter().find(|event| event.seq == seq);
-    let chunks = event.and_then(|event| rebuilding_chunks(str::from_utf8(&event.body).ok()?));
-    let chunks = chunks.ok_or_else(|| {
-        ApiError::InvalidRequest("continues must be the seq of an assistant message of the AI SDK".into())
-    })?;
-    Ok(chunks.into_iter().map(Bytes::from).collect())
 }
 
 pub(crate) async fn chunks(
@@ -139,9 +52,11 @@ pub(crate) async fn chunks(
     Params(writer): Params<Writer>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let from = Query::new(request.uri().query()).number("from", 0..=i64::MAX as u64)?;
+    let query = Query::new(request.uri().query());
+    let from = query.number("from", 0..=i64::MAX as u64)?;
     if pipe::is_pipe(&request) {
-        return Box::pin(pipe::pipe(scope, id, &reply, writer, from.unwrap_or(0), request)).await;
+        let ending = Ending::from_query(&query)?;
+        return Box::pin(pipe::pipe(scope, id, &reply, writer, from.unwrap_or(0), ending, request)).await;
     }
     let _permit = StreamPermit::to_write_reply(&scope)?;
     let BatchBody(body) = BatchBody::from_request(request, &scope).await?;
@@ -159,7 +74,7 @@ pub(crate) async fn chunks(
 pub(crate) fn chunks_doc() -> Operation {
     let summary =
         "Add chunks. With `Content-Type: text/event-stream`, pipe a provider's stream and end the reply";
-    describe("write_reply_of_conversation", summary)
+    Ending::doc(describe("write_reply_of_conversation", summary))
         .id()
         .reply()
         .query("writer", Kind::Text, WRITER)
@@ -188,7 +103,7 @@ pub(super) async fn commit(
     let stored = sampled.as_deref().unwrap_or(chunks);
     let with_receipts = with_receipts(stored);
     let stored = with_receipts.as_deref().unwrap_or(stored);
-    let (next, queued) = scope.app.shards.write_chunks(id, reply, writer.number, from, stored).await?;
+    let (next, queued) = scope.shards().write_chunks(id, reply, writer.number, from, stored).await?;
     metrics.reply_write_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.reply_chunks_written_total.inc_by(chunks.len() as u64);
     Ok(ChunksWritten { next, waiting: (queued > 0).then_some(queued.into()) })
@@ -222,7 +137,7 @@ async fn sampled(
         return Ok(None);
     }
     let options = ReadOptions { consistency: Consistency::Local, min_version: None };
-    let page = scope.app.shards.reply(id, reply, None, options).await?;
+    let page = scope.shards().reply(id, reply, None, options).await?;
     let is_large = page.is_some_and(|page| page.replies.iter().any(|reply| reply.bytes > SAMPLED_FROM_BYTES));
     let sample = |chunk| if is_left_out(&chunk) { Bytes::new() } else { chunk.1.clone() };
     Ok(is_large.then(|| numbered().map(sample).collect()))
@@ -234,29 +149,38 @@ pub(crate) async fn end(
     ReplyName(reply): ReplyName,
     _: AcceptsJson,
     Params(writer): Params<Writer>,
+    Params(ending): Params<Ending>,
+    conditions: Preconditions,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
-    let body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let mut body = returned::with_files(&scope, body, Purpose::Store).await?;
+    if let Some(changed) = ending.with_receipts(&body.bytes) {
+        body = scope.app.bodies.keep(changed)?;
+    }
+    let receipt = ending.receipt_chunk();
     let bytes_max = scope.app.limits.body_bytes;
     let parse = move |bytes: &[u8], counter: &Counter<'_>| {
-        let End { next, failed, error, messages, event_ids, estimator, if_version } =
+        let End { next, failed, error, messages, event_ids, estimator, expected } =
             End::parse(bytes, writer.format, bytes_max)?;
         let messages = messages.map(|messages| counter.count(messages, estimator)).transpose()?;
         let events = messages.map(|messages| Write { messages, event_ids, ..Write::default() });
         let signal = error.map(error_signal);
         // Nothing is assembled if the writer supplies the events, so their report is made here.
-        let note =
-            if events.is_some() { failed.then(|| report_of_failure(signal.as_deref())) } else { signal };
+        let note = match events {
+            Some(_) => failed.then(|| report_of_failure(signal.as_deref())),
+            None => note_with_receipt(receipt.as_deref(), signal),
+        };
         let end = EndReply { writer: writer.number, next, failed, events, note: note.map(Bytes::from) };
-        Ok((end, Guard { version: if_version, ..Guard::default() }))
+        Ok((end, expected))
     };
-    let (end, guard) = scope.app.body_parser.parse(&body, parse).await?;
+    let (end, expected) = scope.app.body_parser.parse(&body, parse).await?;
+    let guard = conditions.expected(expected)?.into();
     if let Some(events) = &end.events {
         scope.app.uploads.admit(&events.messages).await?;
     }
-    let shards = &scope.app.shards;
+    let shards = scope.shards();
     let ended = match shards.end_reply(&id, &reply, guard, end.clone()).await.map_err(ApiError::from) {
-        Err(conflict @ ApiError::Conflict { .. }) => {
+        Err(conflict @ (ApiError::Conflict { .. } | ApiError::MovedOn { .. })) => {
             if find(&scope, &id, &reply).await?.status == ReplyStatus::Open {
                 return Err(conflict);
             }
@@ -265,32 +189,16 @@ pub(crate) async fn end(
         }
         ended => ended?,
     };
-    read::respond(&scope, &id, &ended).await
+    read::respond(&scope, &id, &ended, ending.with_messages).await
 }
 
 pub(crate) fn end_doc() -> Operation {
-    describe("end_reply_of_conversation", "End a reply and append its message")
+    Ending::doc(describe("end_reply_of_conversation", "End a reply and append its message"))
+        .if_transcript()
         .id()
         .reply()
         .query("writer", Kind::Text, WRITER)
         .takes(body::<schema::EndReply>(), false)
         .responds(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
         .fails(&[400, 404, 408, 409, 413, 415])
-}
-
-pub(crate) async fn stop(
-    State(scope): State<Scope>,
-    Id(id): Id,
-    ReplyName(reply): ReplyName,
-    _: AcceptsJson,
-) -> Result<Response, ApiError> {
-    read::respond(&scope, &id, &scope.app.shards.stop_reply(&id, &reply).await?).await
-}
-
-pub(crate) fn stop_doc() -> Operation {
-    describe("stop_reply_of_conversation", "Stop a reply and append its text so far")
-        .id()
-        .reply()
-        .responds(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
-        .fails(&[400, 404])
 }

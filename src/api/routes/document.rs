@@ -24,6 +24,7 @@ const SECURITY: &str = "api_key";
 static JSON: LazyLock<Bytes> = LazyLock::new(|| {
     let mut json = serde_json::to_value(document()).unwrap_or_default();
     open(&mut json);
+    name_constants(&mut json["components"]["schemas"]);
     Bytes::from(json.to_string())
 });
 
@@ -50,6 +51,17 @@ fn open(json: &mut Value) {
         }
         Value::Array(items) => items.iter_mut().for_each(open),
         _ => {}
+    }
+}
+
+/// Names the values of each enum after it. Go's generator declares all of them as constants of one package, so
+/// a value that two enums share would not compile.
+fn name_constants(schemas: &mut Value) {
+    for (name, schema) in schemas.as_object_mut().into_iter().flatten() {
+        let Some(values) = schema.get("enum").and_then(Value::as_array) else { continue };
+        let names =
+            values.iter().filter_map(Value::as_str).map(|it| format!("{name}_{}", it.replace('-', "_")));
+        schema["x-enum-varnames"] = names.collect();
     }
 }
 

@@ -20,6 +20,7 @@ use http_body::Body as _;
 use super::access::{Principal, Right};
 use super::error::ApiError;
 use super::openapi::Operation;
+use super::precondition;
 use super::scope::{AppState, Scope};
 use super::wire::template::Template;
 use crate::config::Config;
@@ -140,7 +141,10 @@ impl<'r> Found<'r> {
     pub(super) async fn call(self, request: Request, app: &Arc<AppState>, principal: Principal) -> Response {
         let Some(route) = self.route else { return self.no_route(request.uri().path()) };
         let is_head = request.method() == Method::HEAD;
-        let scope = Scope { app: app.clone(), template: route.template, principal };
+        let mut scope = Scope { app: app.clone(), template: route.template, principal, fenced: None };
+        if let Err(error) = precondition::fence(&mut scope, request.uri(), route.right == Right::Write) {
+            return error.into_response();
+        }
         let mut response = (route.handler)(request, scope).await;
         if let Some(bytes) = response.body().size_hint().exact() {
             let length = || if bytes == 0 { HeaderValue::from_static("0") } else { bytes.into() };

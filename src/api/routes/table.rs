@@ -14,7 +14,7 @@ use crate::api::handlers::{
     recall, recovery, replace_message, retention, rewind, root, sent, store_summary, switch, sync,
     transcript, window,
 };
-use crate::api::replies::{read, replay, write};
+use crate::api::replies::{begin, read, replay, stop, write};
 use crate::api::wire::query::Wait;
 use crate::api::{console, stream};
 
@@ -104,15 +104,17 @@ pub(super) fn api() -> Vec<Route> {
             .doc(queue::withdraw_doc),
 
         route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
-        route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),
+        route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, begin::begin).doc(begin::begin_doc),
         route(GET, "/v1/conversations/{id}/replies/{reply}", View, LastingIf(Wait::is_requested), read::get)
             .doc(read::get_doc),
         route(POST, "/v1/conversations/{id}/replies/{reply}/chunks", Write, Lasting, write::chunks)
             .doc(write::chunks_doc),
         route(POST, "/v1/conversations/{id}/replies/{reply}/end", Write, Work, write::end)
             .doc(write::end_doc),
-        route(POST, "/v1/conversations/{id}/replies/{reply}/stop", Stop, Work, write::stop)
-            .doc(write::stop_doc),
+        route(POST, "/v1/conversations/{id}/replies/{reply}/stop", Stop, Work, stop::stop)
+            .doc(stop::stop_doc),
+        route(POST, "/v1/conversations/{id}/replies/current/stop", Stop, Work, stop::stop_turn)
+            .doc(stop::stop_turn_doc),
         route(GET, "/v1/conversations/{id}/replies/{reply}/stream", Follow, Lasting, replay::open)
             .doc(replay::open_doc),
 

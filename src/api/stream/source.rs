@@ -101,7 +101,9 @@ impl Source {
         // Watch before the first read: a replica on this node may get entries late until it reports that
         // somebody follows a conversation.
         let watcher = shards.watch(&id)?;
-        let described = shards.describe(&id, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
+        // `since` is checked only here. A later erasure is reported by a frame.
+        let described =
+            scope.shards().describe(&id, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
         let first_version = described.first_version;
         let current = described.version;
         let history = named.map(|_| scope.app.history()).transpose()?;

@@ -13,7 +13,7 @@ use crate::api::wire::media_type;
 pub(crate) fn event_stream(events: Body) -> Response {
     let mut response = Response::new(events);
     let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
-    set(header::CONTENT_TYPE, media_type::EVENT_STREAM);
+    set(header::CONTENT_TYPE, media_type::EVENT_STREAM_UTF8);
     set(header::CACHE_CONTROL, "no-cache");
     set(HeaderName::from_static("x-accel-buffering"), "no");
     response

@@ -48,6 +48,7 @@
 mod cache;
 mod delta;
 mod fallback;
+mod instructions;
 mod manifest;
 mod response;
 mod whole_request;
@@ -57,7 +58,8 @@ use std::mem;
 use self::cache::Budget;
 pub(crate) use self::cache::WindowCache;
 pub(crate) use self::delta::Delta;
-use self::response::WindowResponse;
+pub(crate) use self::instructions::Instructions;
+pub(crate) use self::response::WindowResponse;
 pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};

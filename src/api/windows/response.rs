@@ -112,6 +112,30 @@ impl WindowResponse {
         json
     }
 
+    /// Replaces a range of the JSON that lies outside all sections. `edit` gets the JSON with a number in place
+    /// of each section's entries, so an edit costs the same however long the window is.
+    pub(super) fn edited(self, edit: impl FnOnce(&str) -> (Range<usize>, String)) -> WindowResponse {
+        const PLACEHOLDER: &str = "0";
+        let (mut range, with) = edit(&String::from_utf8_lossy(&self.with_sections_as(PLACEHOLDER)));
+        let mut buffers = self.buffers.to_vec();
+        let mut sections = self.sections.iter().peekable();
+        for buffer in &mut buffers {
+            let is_section = sections.next_if(|section| section.json.as_ptr() == buffer.as_ptr()).is_some();
+            if !is_section && range.end <= buffer.len() {
+                *buffer = [&buffer[..range.start], with.as_bytes(), &buffer[range.end..]].concat().into();
+                break;
+            }
+            let passed = if is_section { ",".len() + PLACEHOLDER.len() } else { buffer.len() };
+            range = range.start - passed..range.end - passed;
+        }
+        WindowResponse { buffers: buffers.into(), ..self }
+    }
+
+    /// Adds the fields of a JSON object, which must have some.
+    pub(crate) fn with_fields_of(self, object: &str) -> WindowResponse {
+        self.edited(|_| (0.."{".len(), format!("{},", &object[..object.len() - "}".len()])))
+    }
+
     fn len(&self) -> usize {
         self.buffers.iter().map(Bytes::len).sum()
     }

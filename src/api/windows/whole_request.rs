@@ -28,6 +28,8 @@ pub(crate) struct WholeRequest {
     /// Tokens that are left for the window.
     pub budget_tokens: u64,
     pub output_tokens: u64,
+    /// The size of the model's context, if the call states it.
+    pub context_tokens: Option<u64>,
     /// See [`Preamble::digest`](crate::tokens::Preamble::digest).
     pub preamble: Option<u64>,
     pub has_recall_tool: bool,
@@ -74,6 +76,7 @@ impl WholeRequest {
                 reserved_tokens,
                 budget_tokens,
                 output_tokens: output,
+                context_tokens: call.context_tokens,
                 preamble: call.preamble.digest(),
                 has_recall_tool: call.preamble.has_recall_tool(),
                 has_tools: call

@@ -1,5 +1,7 @@
 //! Media types: those that the API responds with, and which of them a client accepts (`Accept`).
 
+use std::cmp::Reverse;
+
 use http::{HeaderMap, header};
 
 use crate::api::error::ApiError;
@@ -9,6 +11,12 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 /// Server-sent events.
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
+
+/// The same types as the `Content-Type` of a response. Without a charset, text is decoded as Latin-1 by
+/// Python's `requests`, and by older versions of Dart's `http`.
+pub(crate) const JSON_UTF8: &str = "application/json; charset=utf-8";
+pub(crate) const NDJSON_UTF8: &str = "application/x-ndjson; charset=utf-8";
+pub(crate) const EVENT_STREAM_UTF8: &str = "text/event-stream; charset=utf-8";
 
 /// Whether a request's body is of this media type.
 pub(crate) fn is_sent(headers: &HeaderMap, media: &str) -> bool {
@@ -52,9 +60,14 @@ pub(crate) fn asks_for(headers: &HeaderMap, media: &str) -> bool {
     quality(headers, media) > 0.0
 }
 
-/// Whether a client asks for a media type, and wants it at least as much as JSON.
+/// Whether a client asks for a media type, and wants it more than JSON. Of two equal qualities, the type that
+/// is named first wins: generated clients name every type of an operation, and parse the first.
 pub(crate) fn prefers(headers: &HeaderMap, media: &str) -> bool {
-    asks_for(headers, media) && quality(headers, media) >= quality(headers, JSON)
+    let rank = |media: &str| {
+        let position = ranges(headers).position(|(range, _)| range.eq_ignore_ascii_case(media));
+        (quality(headers, media), Reverse(position))
+    };
+    asks_for(headers, media) && rank(media) > rank(JSON)
 }
 
 /// The quality (`q`) of a media type that a client names itself; 0 if it does not name it.
@@ -103,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn another_type_is_preferred_only_if_wanted_as_much_as_json() {
+    fn another_type_is_preferred_only_if_wanted_more_than_json_or_named_first() {
         for wanted in [
             "application/x-ndjson",
             "application/x-ndjson, application/json",
@@ -114,6 +127,7 @@ mod tests {
         }
         for json in [
             "application/json, application/x-ndjson;q=0.1",
+            "application/json, application/x-ndjson",
             "*/*",
             "application/x-ndjson;q=0",
             "application/json",

@@ -64,6 +64,11 @@ impl Notes {
         NOTES.sync_scope(RefCell::default(), || (parse(), NOTES.with(RefCell::take)))
     }
 
+    /// Whether the parameter at this position was read.
+    pub(super) fn has_read(&self, position: usize) -> bool {
+        position < u64::BITS as usize && self.read_parameters >> position & 1 == 1
+    }
+
     pub(crate) fn adopt(self) {
         self.ignored_fields.iter().for_each(|name| note_ignored(name));
     }

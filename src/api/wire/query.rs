@@ -11,10 +11,11 @@ use std::time::Duration;
 use axum::extract::Request;
 use percent_encoding::percent_decode_str;
 
-use super::names::{is_camel_case_of, note_read};
+use super::names::{Notes, is_camel_case_of, note_read};
 use crate::api::error::ApiError;
 use crate::formats::Format;
 use crate::formats::converted::ConvertedTools;
+use crate::formats::json::{fields_of, string};
 use crate::formats::search::{TERMS_MAX, Terms};
 use crate::formats::view::View;
 use crate::shards::{Consistency, ReadOptions, Search, Selection};
@@ -39,6 +40,26 @@ impl<'a> Query<'a> {
             pairs: form_urlencoded::parse(raw.as_bytes()).collect(),
             not_utf8: not_utf8.map(|pair| percent_decode_str(name(pair)).decode_utf8_lossy()),
         }
+    }
+
+    /// Parses parameters that were sent as the fields of a JSON object, apart from the fields that are
+    /// `skipped`. Also returns the object without the fields that `parse` has read.
+    pub(crate) fn in_object<T>(
+        object: &str,
+        skipped: &[&str],
+        parse: impl FnOnce(&Query<'_>) -> Result<T, ApiError>,
+    ) -> Result<(T, String), ApiError> {
+        let is_skipped = |name: &str| skipped.iter().any(|it| *it == name || is_camel_case_of(name, it));
+        let fields = fields_of(object).filter(|field| field.value != "null");
+        let (mut rest, parameters): (Vec<_>, Vec<_>) = fields.partition(|field| is_skipped(&field.name));
+        let pairs =
+            parameters.iter().map(|it| (it.name.clone(), string(it.value).unwrap_or(it.value.into())));
+        let (parsed, notes) = Notes::of(|| parse(&Query { pairs: pairs.collect(), not_utf8: None }));
+        rest.extend(
+            parameters.into_iter().enumerate().filter(|(at, _)| !notes.has_read(*at)).map(|(_, it)| it),
+        );
+        let rest = Vec::from_iter(rest.iter().map(|field| field.text));
+        Ok((parsed?, format!("{{{}}}", rest.join(","))))
     }
 
     /// The text of a parameter.

@@ -119,7 +119,7 @@ impl Monitor {
 
     fn respond(&self, path: &str) -> Response<String> {
         let (status, media_type, body) = match path {
-            "/metrics" => (StatusCode::OK, "text/plain; version=0.0.4", self.metrics.render()),
+            "/metrics" => (StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", self.metrics.render()),
             "/health/ready" if self.failing_since.lock().is_some() => {
                 (StatusCode::SERVICE_UNAVAILABLE, JSON, FAILING.to_owned())
             }

@@ -21,7 +21,6 @@ use super::leading::state_writer::{ChangeError, StateWriter};
 use super::settings::NodeParts;
 use super::state::{ClusterState, NodeId, NodeState};
 use crate::clock::now_ms;
-use crate::conversation::PROTOCOL_20;
 use crate::shards::{ClusterControl, ClusterStatus, ControlError, NodeTask, Shards, TaskReport};
 
 /// How long to wait until a change is visible on this node. The change takes effect even after a timeout.
@@ -119,8 +118,6 @@ impl Control {
     }
 
     async fn set_demoted(&self, name: &str, demoted: bool) -> Result<(), ControlError> {
-        // An older leader of the meta group could not read the change.
-        self.shards.check_known(PROTOCOL_20).map_err(|why| ControlError::Unavailable(why.to_string()))?;
         let change = if demoted {
             StateChange::Demote { name: name.to_owned(), evidence: None, at_ms: now_ms() }
         } else {

@@ -23,7 +23,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::detector::{LATE_AFTER, OUTAGES_WITHIN};
 use super::change::Rejection;
 use super::state::{ClusterState, NodeId, Replica, Role};
-use crate::conversation::PROTOCOL_20;
 use crate::metrics::DEMOTIONS;
 
 /// How long a node must be healthy before its first automatic demotion ends.
@@ -147,9 +146,6 @@ impl ClusterState {
     /// anything changed.
     pub fn demote(&mut self, name: &str, evidence: Option<Evidence>, now_ms: u64) -> Result<bool, Rejection> {
         let node = self.find(name)?;
-        if let Some(older) = self.older_than(PROTOCOL_20) {
-            return Err(older.too_old(PROTOCOL_20));
-        }
         if self.active().all(|other| other == node || self.is_demoted(other)) {
             return Err(Rejection::LastLeader(name.to_owned()));
         }

@@ -25,7 +25,6 @@ use crate::cluster::known_state::KnownState;
 use crate::cluster::leading::state_writer::StateWriter;
 use crate::cluster::settings::{ClusterSettings, NodeParts};
 use crate::cluster::state::{ClusterState, META_GROUP, NodeId, NodeState};
-use crate::conversation::PROTOCOL_20;
 use crate::logging::Retried;
 use crate::peer::Peers;
 use crate::raft::Node;
@@ -149,6 +148,5 @@ impl Prober {
 /// end a demotion.
 fn is_probed(document: &Document) -> bool {
     let state = &document.state;
-    let has_use = state.active().count() > 2 || state.demotions.automatic().is_some();
-    has_use && state.older_than(PROTOCOL_20).is_none()
+    state.active().count() > 2 || state.demotions.automatic().is_some()
 }

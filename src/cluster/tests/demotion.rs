@@ -9,20 +9,13 @@ use super::super::demotion::detector::{Detector, Opinion, Phase, ROUND, Sample, 
 use super::super::demotion::{Evidence, Symptom, WAIT_MAX};
 use super::super::known_state::hosts_in_order;
 use super::super::plan::Observed;
-use super::super::state::{ClusterState, META_GROUP, NodeId, NodeRecord};
+use super::super::state::{ClusterState, META_GROUP, NodeId};
 use super::initial_state;
-use crate::conversation::{OLDEST_PROTOCOL, PROTOCOL_20};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
 const D: NodeId = NodeId(4);
-
-fn cluster(nodes: u128) -> ClusterState {
-    let mut state = initial_state(nodes);
-    state.nodes.values_mut().for_each(|record| record.protocol = (OLDEST_PROTOCOL, PROTOCOL_20));
-    state
-}
 
 /// One probe: its sender, its receiver, and the time since the fault began.
 #[derive(Clone, Copy)]
@@ -58,7 +51,7 @@ struct Sim {
 impl Sim {
     /// A cluster that has been healthy for a while.
     fn of(nodes: u128) -> Sim {
-        let state = cluster(nodes);
+        let state = initial_state(nodes);
         let detectors = state.active().map(|node| (node, Detector::new(node, true))).collect();
         let mut sim = Sim { state, detectors, unsteady: BTreeMap::new(), judge: A, now: Duration::ZERO };
         sim.stays(10, |_| OnTime);
@@ -252,7 +245,7 @@ fn the_last_node_to_recover_from_shared_outages_is_not_blamed() {
 
 #[test]
 fn a_node_that_stood_still_counts_no_outage_of_a_peer() {
-    let state = cluster(3);
+    let state = initial_state(3);
     let suspects_after = |pause: Duration| {
         let mut detector = Detector::new(A, true);
         let mut now = Duration::ZERO;
@@ -298,7 +291,7 @@ fn evidence() -> Option<Evidence> {
 
 #[test]
 fn an_operator_has_the_last_word() {
-    let mut state = cluster(3);
+    let mut state = initial_state(3);
     assert_eq!(state.demote("c", evidence(), 1), Ok(true));
     assert_eq!(state.demote("b", evidence(), 2), Ok(false), "only one is demoted automatically");
     assert_eq!([3, 4].map(|ms| state.demote("c", None, ms)), [Ok(true), Ok(false)]);
@@ -307,28 +300,22 @@ fn an_operator_has_the_last_word() {
     assert_eq!(state.demote("a", None, 7), Err(Rejection::LastLeader("a".into())));
     assert_eq!(state.demote("z", None, 8), Err(Rejection::Unknown("z".into())));
     assert_eq!(["b", "c", "c"].map(|name| state.undemote(name)), [Ok(true), Ok(true), Ok(false)]);
-    assert_eq!(state, cluster(3));
+    assert_eq!(state, initial_state(3));
 }
 
 #[test]
-fn a_demotion_survives_a_restart_but_no_rollback() {
-    let mut state = cluster(3);
+fn a_demotion_survives_a_restart() {
+    let mut state = initial_state(3);
     state.demote("c", None, 0).unwrap();
-    let restart = |state: &mut ClusterState, newest| {
-        let record = NodeRecord { protocol: (OLDEST_PROTOCOL, newest), ..state.nodes[&C].clone() };
-        state.apply(&StateChange::Admit { node: C, record, replace: false }, &Observed::default()).unwrap();
-    };
-    restart(&mut state, PROTOCOL_20);
-    assert!(state.is_demoted(C) && state.needs == 0);
-    restart(&mut state, OLDEST_PROTOCOL);
-    assert!(!state.is_demoted(C));
-    assert!(matches!(state.demote("b", None, 0), Err(Rejection::Older { .. })));
+    let record = state.nodes[&C].clone();
+    state.apply(&StateChange::Admit { node: C, record, replace: false }, &Observed::default()).unwrap();
+    assert!(state.is_demoted(C));
 }
 
 #[test]
 fn the_others_share_the_groups_of_a_demoted_node_and_are_asked_first() {
     for nodes in [3, 4, 6] {
-        let healthy = cluster(nodes);
+        let healthy = initial_state(nodes);
         let mut state = healthy.clone();
         state.demote("c", None, 0).unwrap();
         let mut taken: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -347,7 +334,7 @@ fn the_others_share_the_groups_of_a_demoted_node_and_are_asked_first() {
 /// The format stays, so that the release before demotions still reads the state.
 #[test]
 fn golden_bytes() {
-    let mut state = cluster(3);
+    let mut state = initial_state(3);
     let before = state.encode();
     state.demote("c", evidence(), 1).unwrap();
     state.reinstate("c", 2).unwrap();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::Outcome;
 use super::rules::Rules;
-use super::{checkpoints, erase, fork, pins, restore, times, write};
+use super::{checkpoints, erase, fork, pins, replies, restore, times, write};
 use crate::Conversation;
 use crate::messages::kinds::is_silent;
 use crate::messages::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
@@ -134,14 +134,15 @@ pub(crate) struct Applying<'a> {
 
 impl Applying<'_> {
     fn apply_to(&self, mut conversation: Option<&mut Conversation>) -> Result<Effects, Stopped> {
+        let Command { guard, action, .. } = self.command;
+        guard.check_generation(conversation.as_deref())?;
         if let Some(current) = conversation.as_deref_mut()
             && let Some(effects) = pins::stay_while_copied(current, self)?
         {
             return Ok(effects);
         }
-        let Command { guard, action, .. } = self.command;
         if !action.contents().checks_guard {
-            guard.check(conversation.as_deref())?;
+            self.check_guard(conversation.as_deref())?;
         }
         match action {
             // These may create a conversation, or remove it.
@@ -154,6 +155,7 @@ impl Applying<'_> {
             Action::WriteCheckpoints(change) => checkpoints::apply(conversation, change, self),
             Action::Erase | Action::Expire => erase::erase(conversation, self),
             Action::Fork(fork) => fork::begin(conversation, fork, self),
+            Action::BeginReply(begin) => replies::begin::apply(conversation, begin, self),
             // All other actions need an existing conversation.
             Action::PatchMetadata { patch } => self.change_existing(conversation)?.patch(patch),
             Action::PatchUntouched { patch } => self.change_existing(conversation)?.patch_untouched(patch),
@@ -195,18 +197,18 @@ impl Applying<'_> {
             }
             Action::Rewind { to_seq, idempotency, counted } => {
                 if conversation.is_none() {
-                    guard.check(None)?;
+                    self.check_guard(None)?;
                 }
                 self.change_existing(conversation)?.rewind(*to_seq, *idempotency, *counted)
             }
             Action::Pin { fork, at_seq } => self.change_existing(conversation)?.pin(fork, *at_seq),
             Action::Unpin(pin) => Ok(self.change_existing(conversation)?.unpin(pin)),
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
-            Action::BeginReply(begin) => self.change_existing(conversation)?.begin_reply(begin),
             Action::ChangeReply(change) => self.change_existing(conversation)?.change_reply(change),
+            Action::StopTurn => self.change_existing(conversation)?.stop_turn(),
             Action::Switch(switch) => {
                 if conversation.is_none() {
-                    guard.check(None)?;
+                    self.check_guard(None)?;
                 }
                 self.change_existing(conversation)?.switch(switch)
             }

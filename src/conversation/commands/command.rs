@@ -25,10 +25,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.8.0.
-pub const OLDEST_PROTOCOL: u16 = 19;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.8.0 do not know.
-pub const PROTOCOL_20: u16 = 20;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.9.0.
+pub const OLDEST_PROTOCOL: u16 = 20;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.9.0 do not know.
+pub const PROTOCOL_21: u16 = 21;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -98,7 +98,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes can read this command and apply it identically.
     pub fn required_protocol(&self) -> u16 {
-        self.action.required_protocol()
+        self.action.required_protocol().max(self.guard.required_protocol())
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].
@@ -180,6 +180,8 @@ pub enum Action {
     Fill(Fill),
     BeginReply(Box<BeginReply>),
     ChangeReply(Box<ChangeReply>),
+    /// Stops the open replies, and gives up the tool calls that await a result.
+    StopTurn,
     /// Makes the branch through an event the transcript.
     Switch(Switch),
     /// Replaces a message of the transcript, and keeps the later ones.
@@ -221,6 +223,15 @@ impl Action {
     /// A `Rewind` action that counts only summaries towards the limit, as all new commands do.
     pub fn rewind(to_seq: i64, idempotency: Option<Idempotency>) -> Action {
         Action::Rewind { to_seq, idempotency, counted: Counted::Summaries }
+    }
+
+    /// The write that a client asks for, alone or as the beginning of a reply.
+    pub(crate) fn write(&self) -> Option<&Write> {
+        match self {
+            Action::Write(write) => Some(write),
+            Action::BeginReply(begin) => begin.write.as_ref(),
+            _ => None,
+        }
     }
 }
 

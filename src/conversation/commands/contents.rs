@@ -5,8 +5,9 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_20};
+use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_21};
 use super::replies::{EndReply, ReplyStep};
+use super::write::Write;
 use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
 use crate::messages::kinds::is_reasoning;
@@ -26,7 +27,7 @@ pub struct Contents {
     pub(crate) creates: bool,
     /// The action adds messages to the record, and does nothing else.
     pub only_appends: bool,
-    /// The action tombstones the conversation, and so always stops the open replies.
+    /// The action ends the conversation or its turn, and so always stops the open replies.
     pub(crate) closes: bool,
     /// The action can be a step of an erasure, a redaction or an expiry.
     pub(crate) erases: bool,
@@ -45,6 +46,27 @@ pub struct Contents {
     pub skips_cache: bool,
 }
 
+impl Write {
+    #[inline]
+    fn contents(&self) -> Contents {
+        let has_message_ids = !self.event_ids.is_empty();
+        let rearranges = self.may_rewind() || self.queue.is_some() || !self.copies.is_empty();
+        let follows_copies = self.rewind_to > Some(0) || self.queue.is_some();
+        Contents {
+            has_key: self.idempotency.is_some(),
+            has_message_ids,
+            creates: self.create.is_some(),
+            only_appends: !rearranges && self.metadata.is_none() && !self.close,
+            closes: self.close,
+            checks_guard: true,
+            depends_on_rules: has_message_ids || rearranges,
+            follows_copies,
+            differs_in_protocol_16: follows_copies || !self.copies.is_empty(),
+            ..Contents::default()
+        }
+    }
+}
+
 impl Action {
     #[inline]
     pub fn contents(&self) -> Contents {
@@ -54,23 +76,7 @@ impl Action {
             Action::Append { idempotency, .. } => {
                 Contents { has_key: idempotency.is_some(), only_appends: true, ..none }
             }
-            Action::Write(write) => {
-                let has_message_ids = !write.event_ids.is_empty();
-                let rearranges = write.may_rewind() || write.queue.is_some() || !write.copies.is_empty();
-                let follows_copies = write.rewind_to > Some(0) || write.queue.is_some();
-                Contents {
-                    has_key: write.idempotency.is_some(),
-                    has_message_ids,
-                    creates: write.create.is_some(),
-                    only_appends: !rearranges && write.metadata.is_none() && !write.close,
-                    closes: write.close,
-                    checks_guard: true,
-                    depends_on_rules: has_message_ids || rearranges,
-                    follows_copies,
-                    differs_in_protocol_16: follows_copies || !write.copies.is_empty(),
-                    ..none
-                }
-            }
+            Action::Write(write) => write.contents(),
             Action::Restore(piece) => Contents {
                 has_key: piece.keys.is_some(),
                 creates: true,
@@ -104,7 +110,13 @@ impl Action {
             Action::Relate(relation) => {
                 Contents { follows_copies: relation.kind == RelationKind::Removed, ..none }
             }
-            Action::BeginReply(_) => Contents { checks_guard: true, depends_on_rules: true, ..none },
+            Action::BeginReply(begin) => Contents {
+                only_appends: false,
+                checks_guard: true,
+                depends_on_rules: true,
+                ..begin.write.as_ref().map_or(none, Write::contents)
+            },
+            Action::StopTurn => Contents { closes: true, depends_on_rules: true, ..none },
             Action::ChangeReply(change) => Contents {
                 has_message_ids: change.events().is_some_and(|write| !write.event_ids.is_empty()),
                 differs_in_protocol_16: change.events().is_some(),
@@ -168,7 +180,10 @@ impl Action {
                 FillPart::Redacted { placeholder, .. } => visit(&placeholder.body),
                 FillPart::Nothing | FillPart::Records(_) => {}
             },
-            Action::BeginReply(begin) => begin.bodies().iter().map(Chunks::stored).for_each(visit),
+            Action::BeginReply(begin) => {
+                begin.write.iter().flat_map(|write| &write.messages).map(body).for_each(&mut visit);
+                begin.bodies().iter().map(Chunks::stored).for_each(visit);
+            }
             Action::ChangeReply(change) => {
                 change.events().iter().flat_map(|write| &write.messages).map(body).for_each(&mut visit);
                 if let ReplyStep::Pack { chunks, .. } = &change.step {
@@ -198,6 +213,7 @@ impl Action {
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
             | Action::Overflow { .. }
+            | Action::StopTurn
             | Action::Retain(_) => {}
         }
     }
@@ -207,6 +223,7 @@ impl Action {
         match self {
             Action::Append { messages, .. } | Action::Summarise { replacement: messages, .. } => messages,
             Action::Write(write) => &mut write.messages,
+            Action::BeginReply(begin) => begin.write.as_mut().map_or(&mut [], |write| &mut write.messages),
             Action::Edit(edit) => std::slice::from_mut(&mut edit.message),
             Action::ChangeReply(change) => match &mut change.step {
                 ReplyStep::End(EndReply { events: Some(events), .. }) | ReplyStep::Finish { events, .. } => {
@@ -229,7 +246,7 @@ impl Action {
             | Action::Unpin(_)
             | Action::Fork(_)
             | Action::Fill(_)
-            | Action::BeginReply(_)
+            | Action::StopTurn
             | Action::Switch(_)
             | Action::RemoveRounds { .. }
             | Action::Relate(_)
@@ -252,9 +269,10 @@ impl Action {
     }
 
     /// The oldest version of the peer protocol whose nodes can read this action and apply it identically.
-    pub(crate) fn required_protocol(&self) -> u16 {
+    pub fn required_protocol(&self) -> u16 {
         match self {
-            Action::Retain(_) => PROTOCOL_20,
+            Action::StopTurn => PROTOCOL_21,
+            Action::BeginReply(begin) if begin.write.is_some() => PROTOCOL_21,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)
@@ -284,7 +302,8 @@ impl Action {
             | Action::PatchEvent(_)
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
-            | Action::Overflow { .. } => OLDEST_PROTOCOL,
+            | Action::Overflow { .. }
+            | Action::Retain(_) => OLDEST_PROTOCOL,
         }
     }
 }

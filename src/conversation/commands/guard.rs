@@ -3,11 +3,14 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::apply::Applying;
+use super::command::{OLDEST_PROTOCOL, PROTOCOL_21};
 use super::replies::turns::IfReplying;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::record::description::Description;
-use crate::record::rejection::Rejection;
+use crate::record::history::Log;
+use crate::record::rejection::{Rejection, Stopped};
 
 /// A version of a conversation, as a client has seen it.
 ///
@@ -72,6 +75,11 @@ pub struct Guard {
     /// The version at which the command's first attempt passed its checks, before it stopped the open
     /// replies. See `replies::turns`.
     pub stopped_at: Option<u64>,
+    /// The conversation has not been erased since this version (`since`).
+    pub since: Option<u64>,
+    /// The transcript has not [changed](super::moved_on) since this version (`if_transcript`). Implies
+    /// `since`.
+    pub transcript: Option<u64>,
 }
 
 impl Guard {
@@ -89,15 +97,29 @@ impl Guard {
         if holds { Ok(()) } else { Err(Rejection::PreconditionFailed { current: version }) }
     }
 
-    /// Rejects unless everything holds.
-    pub(crate) fn check(&self, conversation: Option<&Conversation>) -> Result<(), Rejection> {
-        // Nearly all commands require nothing, and the hash of a revision takes time.
-        if self.is_empty() {
-            return Ok(());
+    /// The version that the conversation's generation must have had, if the guard names one.
+    pub fn oldest_version(&self) -> Option<u64> {
+        self.since.into_iter().chain(self.transcript).min()
+    }
+
+    /// The oldest version of the peer protocol whose nodes can read this guard.
+    pub fn required_protocol(&self) -> u16 {
+        if self.oldest_version().is_some() { PROTOCOL_21 } else { OLDEST_PROTOCOL }
+    }
+
+    /// Rejects a command for an earlier generation. Unlike the other preconditions, this one also applies to
+    /// a retry, and to a command that would change nothing.
+    pub(crate) fn check_generation(&self, conversation: Option<&Conversation>) -> Result<(), Rejection> {
+        match self.oldest_version() {
+            Some(version) if !conversation.is_some_and(|it| it.exists_since(version)) => {
+                Err(Rejection::ErasedSince)
+            }
+            _ => Ok(()),
         }
-        if self.stopped_at.zip(conversation).is_some_and(|(version, c)| c.only_replies_ended_since(version)) {
-            return Ok(());
-        }
+    }
+
+    /// Checks `version`, `one_of` and `none_of`.
+    fn check_version(&self, conversation: Option<&Conversation>) -> Result<(), Rejection> {
         let current = conversation.map(Revision::from);
         self.check_revision(current)?;
         match (self.version, current) {
@@ -111,9 +133,13 @@ impl Guard {
 
     pub(crate) fn write_to(&self, out: &mut Writer) {
         // Later fields share the flag of the version, so that guards without them keep their encoding.
-        let has_stopped = if self.stopped_at.is_some() { HAS_STOPPED } else { 0 };
-        out.u8(has_stopped | (self.if_replying as u8) << 1 | u8::from(self.version.is_some()));
-        self.version.iter().chain(&self.stopped_at).for_each(|version| out.varint(*version));
+        let flag = |version: Option<u64>, flag| if version.is_some() { flag } else { 0 };
+        let later = flag(self.stopped_at, HAS_STOPPED)
+            | flag(self.since, HAS_SINCE)
+            | flag(self.transcript, HAS_TRANSCRIPT);
+        out.u8(later | (self.if_replying as u8) << 1 | u8::from(self.version.is_some()));
+        let versions = [self.version, self.stopped_at, self.since, self.transcript];
+        versions.into_iter().flatten().for_each(|version| out.varint(version));
         write_revisions(out, self.one_of.as_ref());
         write_revisions(out, self.none_of.as_ref());
     }
@@ -121,7 +147,7 @@ impl Guard {
     pub(crate) fn read_from(input: &mut Reader) -> Result<Guard, CodecError> {
         let flags = input.u8()?;
         Ok(Guard {
-            if_replying: match (flags & !HAS_STOPPED) >> 1 {
+            if_replying: match (flags & !(HAS_STOPPED | HAS_SINCE | HAS_TRANSCRIPT)) >> 1 {
                 0 => IfReplying::Reject,
                 1 => IfReplying::Stop,
                 2 => IfReplying::Proceed,
@@ -130,13 +156,35 @@ impl Guard {
             },
             version: (flags & 1 != 0).then(|| input.varint()).transpose()?,
             stopped_at: (flags & HAS_STOPPED != 0).then(|| input.varint()).transpose()?,
+            since: (flags & HAS_SINCE != 0).then(|| input.varint()).transpose()?,
+            transcript: (flags & HAS_TRANSCRIPT != 0).then(|| input.varint()).transpose()?,
             one_of: read_revisions(input)?,
             none_of: read_revisions(input)?,
         })
     }
 }
 
+impl Applying<'_> {
+    /// Rejects the command unless its preconditions hold. Its generation was checked before.
+    pub(crate) fn check_guard(&self, conversation: Option<&Conversation>) -> Result<(), Stopped> {
+        let guard = &self.command.guard;
+        // Nearly all commands require nothing, and the hash of a revision takes time.
+        if guard.is_empty() {
+            return Ok(());
+        }
+        if guard.stopped_at.zip(conversation).is_some_and(|(at, it)| it.only_replies_ended_since(at)) {
+            return Ok(());
+        }
+        guard.check_version(conversation)?;
+        let Some((version, conversation)) = guard.transcript.zip(conversation) else { return Ok(()) };
+        Log::new(conversation, &self.command.id, self.outside).check_transcript(version, guard.stopped_at)
+    }
+}
+
 const HAS_STOPPED: u8 = 1 << 3;
+/// This flag and the next were added in peer protocol 21.
+const HAS_SINCE: u8 = 1 << 4;
+const HAS_TRANSCRIPT: u8 = 1 << 5;
 
 const NOT_NAMED: u8 = 0;
 const ANY: u8 = 1;

@@ -6,6 +6,7 @@
 //! | A call gets no result if | Checked when | By |
 //! | --- | --- | --- |
 //! | its reply was stopped, has failed or was abandoned | the reply ends; a message is queued | `replies::finish`; `broken_off_upto`, and the proposer once the record has forgotten the reply |
+//! | its turn was stopped | the stop is applied; a message is queued | `stop_turn`; `stopped_upto` |
 //! | it was redacted | the redaction is applied; a message is queued | `erase`; `redacted_upto` |
 //! | it has run or was denied, and that answer has left the transcript | a message is queued; a command copies or removes events | [`Log::closed_calls`] |
 //! | it lies before the last round, or before a result that has lost its call | the same | `passed_upto` |
@@ -18,34 +19,48 @@ use super::command::Action;
 use super::pending_history::PendingHistory;
 use crate::messages::kinds::needs_result;
 use crate::record::closed_calls::{ALL_CALLS, Checked, NO_CALL};
+use crate::record::description::Status;
 use crate::record::history::Log;
-use crate::record::queue::QueueState;
-use crate::record::runs::HistoryError;
+use crate::record::queue::{QueueChange, QueueState};
+use crate::record::rejection::Stopped;
+use crate::record::runs::{ChangeKind, HistoryError};
 use crate::replies::ReplyStatus;
 
 impl ChangeTo<'_> {
+    /// Stops the turn, once its proposer has stopped the open replies. While tools run, that makes a version,
+    /// so that whoever runs them fails on `if_transcript`. Their results are still accepted.
+    pub(super) fn stop_turn(&mut self) -> Result<Effects, Stopped> {
+        self.check_no_reply(None)?;
+        let conversation = &mut *self.conversation;
+        if conversation.status != Status::Active || conversation.awaited_calls().next().is_none() {
+            return Ok(self.wrote(0, false));
+        }
+        conversation.interrupt_calls(conversation.last_seq);
+        let full_changes = self.record(ChangeKind::Queue(QueueChange::Stopped));
+        Ok(Effects { full_changes, ..self.wrote(0, true) })
+    }
+
     /// The seq up to which calls will get no result, for a message that is about to be queued.
     pub(super) fn interrupted_when_queuing(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
-        if self.conversation.awaited_calls().next().is_none() {
-            return Ok(NO_CALL);
-        }
+        let Some(oldest) = self.conversation.awaited_calls().min() else { return Ok(NO_CALL) };
         let closed = if self.rules().follows_copies() { self.closed_upto(self.log())? } else { NO_CALL };
         let seen_by_proposer = seen_by_proposer.min(self.conversation.last_seq);
-        Ok(closed.max(self.redacted_upto()?).max(self.broken_off_upto()?).max(seen_by_proposer))
+        let ended = self.broken_off_upto()?.max(self.stopped_upto(oldest)?);
+        Ok(closed.max(self.redacted_upto()?).max(ended).max(seen_by_proposer))
     }
 
     /// Gives up the calls that the queue waits for, if this command has closed them.
     pub(super) fn interrupt_closed_calls(&mut self, effects: &Effects) -> Result<(), HistoryError> {
         let checks_losses = self.rules().checks_all_calls();
-        let may_close = match &self.entry.command.action {
+        let action = &self.entry.command.action;
+        let may_close = match action {
             Action::Switch(_) => true,
-            Action::Write(write) => !write.copies.is_empty() || checks_losses && write.may_rewind(),
             Action::Edit(_)
             | Action::Rewind { .. }
             | Action::RemoveRounds { .. }
             | Action::Summarise { .. }
             | Action::Redact { .. } => checks_losses,
-            _ => false,
+            _ => action.write().is_some_and(|it| !it.copies.is_empty() || checks_losses && it.may_rewind()),
         };
         let conversation = &mut *self.conversation;
         let waits = conversation.queue_state() == Some(QueueState::AwaitsResults);
@@ -66,6 +81,18 @@ impl ChangeTo<'_> {
         let broken_off = remembered.filter(|reply| reply.status != ReplyStatus::Completed);
         let ended_at = broken_off.filter_map(|reply| Some(reply.end.as_ref()?.version)).max();
         ended_at.map_or(Ok(NO_CALL), |version| self.log().last_seq_at(self.conversation.inner(version)))
+    }
+
+    /// The log's last seq at the newest stop of a turn, if that came after the event `oldest`.
+    fn stopped_upto(&self, oldest: u64) -> Result<u64, HistoryError> {
+        for change in self.log().changes(..)?.rev() {
+            match change? {
+                (last_seq, _) if last_seq < oldest => break,
+                (last_seq, it) if it.kind == ChangeKind::Queue(QueueChange::Stopped) => return Ok(last_seq),
+                _ => {}
+            }
+        }
+        Ok(NO_CALL)
     }
 
     /// The newest awaited call that was redacted.

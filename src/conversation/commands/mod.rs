@@ -15,6 +15,7 @@ pub(crate) mod group_command;
 pub(crate) mod guard;
 mod interrupted_calls;
 mod lost_summary;
+pub(crate) mod moved_on;
 pub(crate) mod outcome;
 mod overflow;
 pub(crate) mod patch_event;

@@ -91,6 +91,11 @@ pub enum Outcome {
         reply: Box<ReplyInfo>,
         changed: bool,
     },
+    /// The outcome of a new reply that has begun with a write.
+    Begun {
+        reply: Box<ReplyInfo>,
+        written: Written,
+    },
     /// The outcome of an entry with chunks. For each write, the number of chunks that its reply has
     /// afterwards, and the number of queued messages.
     Chunks(Vec<Result<(u64, u32), Rejection>>),

@@ -76,11 +76,11 @@ pub(crate) fn stay_while_copied(
     conversation: &mut Conversation,
     entry: &Applying<'_>,
 ) -> Result<Option<Effects>, Stopped> {
-    let Command { now_ms, guard, action, .. } = entry.command;
+    let Command { now_ms, action, .. } = entry.command;
     let is_fork = conversation.copied_from().is_some();
     let Some(hidden) = conversation.generation.hidden else {
-        let is_erased =
-            matches!(action, Action::Erase | Action::Expire) && guard.check(Some(&*conversation)).is_ok();
+        let is_erased = matches!(action, Action::Erase | Action::Expire)
+            && entry.check_guard(Some(&*conversation)).is_ok();
         if !is_erased || !is_fork && conversation.pins().is_empty() {
             return Ok(None);
         }
@@ -116,7 +116,7 @@ pub(crate) fn stay_while_copied(
         _ if action.contents().creates => Rejection::BeingCopied,
         _ => Rejection::NotFound,
     };
-    guard.check(None)?;
+    entry.check_guard(None)?;
     Err(rejection.into())
 }
 

@@ -79,7 +79,7 @@ impl Conversation {
     }
 
     /// How many versions the last join has made, if it came after this version of the record.
-    pub(super) fn joined_since(&self, version: u64) -> u64 {
+    pub(crate) fn joined_since(&self, version: u64) -> u64 {
         let joined = self.joined().filter(|joined| joined.last_at >= version);
         joined.map_or(0, |joined| 1 + joined.seqs.end - joined.seqs.start)
     }

@@ -55,7 +55,7 @@ impl RetentionPeriod {
 mod tests {
     use super::*;
     use crate::testing::{Harness, append, put, text};
-    use crate::{Action, CheckpointEntry, NewExpiry, PROTOCOL_20, Put, WriteCheckpoints};
+    use crate::{Action, CheckpointEntry, NewExpiry, Put, WriteCheckpoints};
 
     fn retain(after_ms: u64) -> Action {
         Action::Retain(Some(RetentionPeriod { after_ms, grace_ms: 7 }))
@@ -76,7 +76,6 @@ mod tests {
 
     #[test]
     fn the_period_counts_from_the_last_change_but_never_ends_within_the_grace() {
-        assert_eq!(retain(90).required_protocol(), PROTOCOL_20);
         for (idle_ms, left_ms) in [(0, 90), (50, 40), (85, 7), (1_000, 7)] {
             let (mut real, now_ms) = idle_for(idle_ms);
             let before = real.current().clone();

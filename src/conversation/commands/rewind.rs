@@ -92,7 +92,7 @@ impl ChangeTo<'_> {
             return self.rewound_before(&first).map(Effects::of);
         }
         let entry = self.entry;
-        entry.command.guard.check(Some(&*self.conversation))?;
+        entry.check_guard(Some(&*self.conversation))?;
         self.may_write(None)?;
         let upto_seq = self.last_seq_kept(to_seq, None)?;
         let rewound = self.plan_rewind(upto_seq, counted)?;
@@ -137,7 +137,8 @@ impl ChangeTo<'_> {
         let guard = &self.entry.command.guard;
         let transcript = self.transcript_at(guard.stopped_at)?;
         let has_next = transcript.contains(seq + 1);
-        let names_version = guard.version.is_some() || matches!(guard.one_of, Some(Revisions::These(_)));
+        let names_version =
+            guard.version.or(guard.transcript).is_some() || matches!(guard.one_of, Some(Revisions::These(_)));
         if has_next && names_version {
             return Ok(seq);
         }

@@ -91,7 +91,7 @@ impl ChangeTo<'_> {
         let Applying { command, outside, .. } = *self.entry;
         let id = &command.id;
         let conversation = &*self.conversation;
-        command.guard.check(Some(conversation))?;
+        self.entry.check_guard(Some(conversation))?;
         self.may_write(None)?;
         self.has_event(switch.to_seq)?;
         let mut copier = Copier::new(self, &switch.from_bodies, false)?;

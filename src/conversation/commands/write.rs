@@ -74,7 +74,7 @@ pub(crate) fn apply(
 
 /// Creates the conversation, if the write asks for that, and applies the rest of the write to it.
 fn create(write: &Write, entry: &Applying<'_>) -> Result<Effects, Stopped> {
-    entry.command.guard.check(None)?;
+    entry.check_guard(None)?;
     let mut created = create_unless_erased(write.create.as_ref(), entry)?;
     let effects = entry.change_to(&mut created).write(write, true)?;
     Ok(Effects { created: Some(Box::new(created)), changed: true, ..effects })
@@ -100,11 +100,23 @@ impl ChangeTo<'_> {
     /// Applies the parts of the write that are not done yet. `created` is set if the same write has just
     /// created the conversation.
     pub(crate) fn write(&mut self, write: &Write, created: bool) -> Result<Effects, Stopped> {
+        self.write_if(write, created, |_, _| Ok(()))
+    }
+
+    /// Applies a write as the first part of a command. `check` may reject the rest of that command before
+    /// anything has changed. It gets the last event that the write relies on, if that names one.
+    pub(super) fn write_if(
+        &mut self,
+        write: &Write,
+        created: bool,
+        check: fn(&Self, Option<u64>) -> Result<(), Rejection>,
+    ) -> Result<Effects, Stopped> {
         let entry = self.entry;
         if let Some(effects) = self.queued_before(write)? {
             return Ok(effects);
         }
         if let Some(first) = self.applied_before(write.idempotency)? {
+            check(self, None)?;
             let seqs = returned_seqs(write, first.first_seq..=first.last_seq(), entry)?;
             let token_counts = self.token_counts(seqs.iter().copied())?;
             let version = self.conversation.outer(first.version);
@@ -140,6 +152,7 @@ impl ChangeTo<'_> {
             return Ok(Effects { changed: changed || effects.changed, ..effects });
         }
         self.check_turn_of(plan.all_appended(&write.messages), plan.keeps)?;
+        check(self, plan.keeps)?;
         if !rewinds {
             self.check_none_queued(plan.all_appended(&write.messages), &write.event_ids)?;
         }
@@ -180,7 +193,7 @@ impl ChangeTo<'_> {
     pub(super) fn check_writable(&self, created: bool) -> Result<(), Stopped> {
         if !created {
             self.may_write(None)?;
-            self.entry.command.guard.check(Some(&*self.conversation))?;
+            self.entry.check_guard(Some(&*self.conversation))?;
         }
         Ok(())
     }

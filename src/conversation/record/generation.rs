@@ -108,6 +108,12 @@ impl Conversation {
         self.generation.first_version
     }
 
+    /// Whether the conversation has not been erased since this version. The version may lie ahead, because a
+    /// restore lowers versions.
+    pub fn exists_since(&self, version: u64) -> bool {
+        !self.is_hidden() && self.first_version() <= version
+    }
+
     /// Converts an internal version, which counts from 0 in each generation, to the version that clients see.
     pub(crate) fn outer(&self, version: u64) -> u64 {
         self.generation.first_version.saturating_add(version)

@@ -132,7 +132,7 @@ impl<E> StreamedVersion<E> {
             ChangeKind::Settings(_)
             | ChangeKind::Metadata
             | ChangeKind::Overflow { .. }
-            | ChangeKind::Queue(QueueChange::Answered) => Self::Settings { version },
+            | ChangeKind::Queue(QueueChange::Answered | QueueChange::Stopped) => Self::Settings { version },
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {
                 Self::Compaction { version, from_seq, to_seq, removed: change.gap().is_some() }
             }

@@ -89,6 +89,9 @@ pub enum QueueChange {
     /// not know that no reply is due. Streams do not report it as a change of the queue, but as
     /// `StreamedVersion::Settings`.
     Answered,
+    /// The turn was stopped while tool calls awaited their results. The queue waits for those calls no longer.
+    /// Streams report it as they do `Answered`. Added in peer protocol 21.
+    Stopped,
 }
 
 /// A queue with the bodies of its messages.
@@ -310,6 +313,8 @@ impl QueueState {
     }
 }
 
+const STOPPED: u64 = u64::MAX - 1;
+
 impl QueueChange {
     /// The stored form. A message's number is a version after the creation, and so at least 1. The code of a
     /// withdrawal therefore never collides with 0 or 1.
@@ -318,6 +323,7 @@ impl QueueChange {
             QueueChange::Added => 0,
             QueueChange::Joined => 1,
             QueueChange::Withdrawn { queued } => queued.saturating_add(1),
+            QueueChange::Stopped => STOPPED,
             QueueChange::Answered => u64::MAX,
         }
     }
@@ -326,6 +332,7 @@ impl QueueChange {
         match code {
             0 => QueueChange::Added,
             1 => QueueChange::Joined,
+            STOPPED => QueueChange::Stopped,
             u64::MAX => QueueChange::Answered,
             _ => QueueChange::Withdrawn { queued: code - 1 },
         }

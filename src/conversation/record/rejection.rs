@@ -42,6 +42,13 @@ pub enum Rejection {
     /// again.
     #[error("the conversation was erased a moment ago")]
     Erased { retry_after_ms: u64 },
+    /// The conversation does not exist, or began after the version that the command names.
+    #[error("the conversation was erased since that version")]
+    ErasedSince,
+    /// The transcript has changed since the version that the command names. `rewritten` is false if nothing
+    /// has left it.
+    #[error("the transcript has changed since that version")]
+    MovedOn { current: u64, rewritten: bool },
     /// The event at `seq` has this id, and another content.
     #[error("another event has this id")]
     EventIdTaken { seq: u64 },

@@ -66,6 +66,7 @@ fn beginning(reply: &ReplyId) -> Action {
         continues: None,
         chunks: Vec::new(),
         take_over: false,
+        write: None,
     }))
 }
 

@@ -46,7 +46,7 @@ pub(in crate::shards) async fn follow_changes(shards: Weak<ShardsState>, beats: 
     let mut sources: BTreeMap<u128, Source> = BTreeMap::new();
     loop {
         beats.wait(CHECK_INTERVAL).await;
-        let Some(node) = shards.upgrade().map(Shards) else { return };
+        let Some(node) = shards.upgrade().map(Shards::of) else { return };
         let Ok(attached) = node.attached() else { continue };
         attached.local.lists().change_log().stop_if_unread();
         if attached.list_doubts.receiver_count() == 0 {

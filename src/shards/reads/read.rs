@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::conversation::{ConversationId, Description, Due, EventId, Fingerprint};
+use crate::conversation::{ConversationId, Description, Due, EventId, Fingerprint, PROTOCOL_21};
 use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -259,7 +259,7 @@ impl Shards {
         }
         let deadline = Deadline::after(self.0.request_timeout);
         let _permit = attached.call_limits.acquire_read(&deadline).await?;
-        let read = ForwardedRead { id, options: LOCAL, wait: None, request: &request };
+        let read = ForwardedRead { id, options: LOCAL, wait: None, since: None, request: &request };
         match attached.links.read(node, read, deadline.left()).await? {
             ReadOutcome::Responded(response) => response,
             ReadOutcome::NotLeader(_) | ReadOutcome::Behind(_) => Err(Unavailable::PeerNotHost.into()),
@@ -289,10 +289,16 @@ impl Shards {
         options: ReadOptions,
         request: ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
-        match self.reach(version_wait, id, options, &request).await? {
-            ReadSource::Here(store) => self.serve_here(&store, id, &request).await,
-            ReadSource::There(response) => Ok(response),
+        let since = self.1.of(id);
+        let (response, is_checked) = match self.reach(version_wait, id, options, &request).await? {
+            ReadSource::Here(store) => (self.serve_since(&store, id, since, &request).await?, true),
+            ReadSource::There(response) => (response, self.requires_protocol(PROTOCOL_21)),
+        };
+        // A replica that lacks the conversation may just be behind, so only the leader can fail the read.
+        if since.is_some() && (response.is_none() || !is_checked) {
+            self.check_fence(id).await?;
         }
+        Ok(response)
     }
 
     /// Makes attempts, here or on other nodes, until one succeeds or the deadline has passed. Gives up
@@ -334,7 +340,7 @@ impl Shards {
                     let others_may_be_ahead = options.min_version.is_some() && !linearizable;
                     let patience = patience_ends.saturating_duration_since(Instant::now());
                     let wait = others_may_be_ahead.then_some(patience.min(HOST_WAIT));
-                    let read = ForwardedRead { id, options, wait, request };
+                    let read = ForwardedRead { id, options, wait, since: self.1.of(id), request };
                     match attached.read_elsewhere(read, &mut search, &deadline).await {
                         Ok(ReadOutcome::Responded(Err(ReadError::Unavailable(why)))) => Missed::from(why),
                         Ok(ReadOutcome::Responded(response)) => return response.map(ReadSource::There),

@@ -17,7 +17,7 @@ use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, inventory, page};
 use crate::shards::routing::copy_wait::CopyWait;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
-use crate::shards::{EventsQuery, ReadError, Shards, replies};
+use crate::shards::{EventsQuery, ReadError, Shards, fence, replies};
 use crate::store::GroupStore;
 
 impl Shards {
@@ -41,6 +41,18 @@ impl Shards {
                 }
             }
         })
+    }
+
+    /// Like [`Self::serve_here`], but a conversation that was created after `since` counts as absent.
+    pub(in crate::shards) async fn serve_since(
+        &self,
+        store: &Arc<GroupStore>,
+        id: &ConversationId,
+        since: Option<u64>,
+        request: &ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        let served = self.serve_here(store, id, request).await;
+        if fence::holds(store, id, since)? { served } else { Ok(None) }
     }
 
     async fn try_serve_here(

@@ -26,6 +26,7 @@ impl<'a> From<ForwardedRead<'a>> for ReadCall<&'a ReadRequest> {
             linearizable: read.options.consistency == Consistency::Linearizable,
             min_version: read.options.min_version,
             wait_ms: read.wait.map(|wait| wait.as_millis() as u64),
+            since: read.since,
             request: read.request,
         }
     }
@@ -47,6 +48,7 @@ impl From<ReadError> for ReadFailed {
             ReadError::Unavailable(why) => Self::Unavailable(why.to_string()),
             ReadError::VersionInFuture { requested, current } => Self::VersionInFuture { requested, current },
             ReadError::WindowTooLarge { bytes_max } => Self::WindowTooLarge { bytes_max },
+            ReadError::ErasedSince => Self::Absent,
             ReadError::Lost(why) => Self::Internal(format!("{LOST}{why}")),
             ReadError::Internal(why) => Self::Internal(why),
             ReadError::ArchiveUnavailable(why) => Self::ArchiveUnavailable(why),

@@ -169,7 +169,7 @@ impl Shards {
             reached => reached?,
         }
         *permit = Some(self.acquire_permit_for(&call.request).await?);
-        let response = self.serve_here(store, id, &call.request).await?;
+        let response = self.serve_since(store, id, call.since, &call.request).await?;
         Ok(response.map_or(ReadResult::None(ReadFailed::Absent), ReadResult::Some))
     }
 

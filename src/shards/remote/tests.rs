@@ -113,6 +113,7 @@ fn golden_encodings() {
         linearizable: true,
         min_version: None,
         wait_ms: None,
+        since: None,
         request: ReadRequest::Version,
     };
     let map = "84a26964a161ac6c696e656172697a61626c65c3ab6d696e5f76657273696f6ec0a87175657374696f6ea756657273696f6e";

@@ -19,6 +19,10 @@ pub(in crate::shards) struct ReadCall<R = ReadRequest> {
     /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
+    /// A conversation that was created after this version counts as absent. Nodes before protocol 21 ignore
+    /// this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
     #[serde(rename = "question")]
     pub request: R,
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::ReplyError;
 use crate::conversation::{
-    Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
-    Guard, IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep,
+    Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, ConversationId, EndReply, Guard,
+    IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep, Written,
 };
 use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, WriteError};
@@ -13,7 +13,8 @@ use crate::shards::{ReadError, Shards, WriteError};
 /// The result of beginning a reply.
 #[derive(Debug)]
 pub enum Begun {
-    New(ReplyInfo),
+    /// Also has the outcome of the begin's write, if it had one.
+    New(ReplyInfo, Option<Written>),
     TakenOver(ReplyInfo),
     /// The reply had already begun, so nothing has changed. The caller is not its writer.
     Repeated(ReplyInfo),
@@ -30,10 +31,13 @@ impl Shards {
         if guard.if_replying == IfReplying::Proceed {
             guard.if_replying = IfReplying::Beside;
         }
-        Ok(match replied(self.propose_if(id, guard, Action::BeginReply(Box::new(begin))).await?)? {
-            (reply, false) => Begun::Repeated(reply),
-            (reply, true) if reply.writer == reply.begun => Begun::New(reply),
-            (reply, true) => Begun::TakenOver(reply),
+        Ok(match self.propose_if(id, guard, Action::BeginReply(Box::new(begin))).await? {
+            Outcome::Begun { reply, written } => Begun::New(*reply, Some(written)),
+            outcome => match replied(outcome)? {
+                (reply, false) => Begun::Repeated(reply),
+                (reply, true) if reply.writer == reply.begun => Begun::New(reply, None),
+                (reply, true) => Begun::TakenOver(reply),
+            },
         })
     }
 
@@ -48,15 +52,21 @@ impl Shards {
         mut chunks: &[Bytes],
     ) -> Result<(u64, u32), ReplyError> {
         self.check_takes_writes()?;
+        // A writer's number belongs to one generation, so the write itself needs no fence.
+        self.check_fence_nearby(id).await?;
         loop {
             let page;
             (page, chunks) = chunks.split_at(page_len(chunks));
             let write =
                 ChunkWrite { id: id.clone(), reply: reply.clone(), writer, from, chunks: Chunks::new(page) };
             let next = match self.replicate(group_of(id), write.encode()).await? {
-                Outcome::Chunks(mut results) if results.len() == 1 => results.remove(0)?,
+                Outcome::Chunks(mut results) if results.len() == 1 => results.remove(0),
                 other => return Err(unexpected(other)),
             };
+            if next.is_err() {
+                self.check_fence(id).await?;
+            }
+            let next = next?;
             if chunks.is_empty() {
                 return Ok(next);
             }
@@ -112,10 +122,8 @@ impl Shards {
         guard: Guard,
         change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
-        let action = Action::ChangeReply(Box::new(change));
-        let command =
-            self.stamped(Command::proposed(id.clone(), guard, action)).await.map_err(WriteError::from)?;
-        replied(self.replicate(group_of(id), command).await?)
+        // Boxed, because a command that stops replies gets here in turn.
+        replied(Box::pin(self.propose_fenced(id, guard, Action::ChangeReply(Box::new(change)))).await?)
     }
 
     fn check_takes_writes(&self) -> Result<(), WriteError> {

@@ -172,7 +172,9 @@ impl Attached {
                 Command::decode(command.clone(), FrameLocation::default()).ok()?;
             let Action::BeginReply(begin) = action else { return None };
             let must_wait = |open| open > 0 && !guard.if_replying.proceeds();
-            store.read(&id, |c, _| !c.has_reply(&begin.reply) && !must_wait(c.open_replies())).ok()?
+            let adds =
+                store.read(&id, |c, _| !c.has_reply(&begin.reply) && !must_wait(c.open_replies())).ok()?;
+            adds.or(begin.write.map(|write| write.create.is_some()))
         };
         if store.open_replies().is_ok_and(|open| open >= OPEN_PER_GROUP_MAX) && adds_one() == Some(true) {
             return Ok(Outcome::Rejected(Rejection::TooManyReplies));

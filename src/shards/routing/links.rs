@@ -127,6 +127,8 @@ pub(in crate::shards) struct ForwardedRead<'a> {
     pub options: ReadOptions,
     /// How long the host waits for `min_version`. `None` for the default.
     pub wait: Option<Duration>,
+    /// The version of a fenced read.
+    pub since: Option<u64>,
     pub request: &'a ReadRequest,
 }
 

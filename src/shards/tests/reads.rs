@@ -445,7 +445,7 @@ async fn responses_keep_their_permits_until_they_are_sent() {
     let put = Action::Put(Put { metadata: Some(metadata.into()), ..Put::default() });
     cluster.node(1).propose(&id, put).await.unwrap();
     let request = ReadRequest::Describe;
-    let call = ReadCall { id, linearizable: false, min_version: None, wait_ms: None, request };
+    let call = ReadCall { id, linearizable: false, min_version: None, wait_ms: None, since: None, request };
     let read = || cluster.node(1).serve(Method::Read as u16, message_pack::encode(&call));
     let mut unsent = join_all((0..64).map(|_| read())).await;
     assert!(unsent.iter().flatten().all(|response| response.len() > 64 << 10), "more than a small one");

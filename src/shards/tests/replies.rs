@@ -65,6 +65,7 @@ async fn begin(shards: &Shards, id: &ConversationId, name: &str, chunk: &'static
         continues: None,
         chunks: vec![chunk.into()],
         take_over: false,
+        write: None,
     };
     let guard = Guard { if_replying: IfReplying::Proceed, ..Guard::default() };
     match shards.begin_reply(id, guard, begin).await {

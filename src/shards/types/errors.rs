@@ -40,6 +40,9 @@ pub enum ReadError {
     Unavailable(#[from] Unavailable),
     #[error("version {requested} lies in the future (current {current})")]
     VersionInFuture { requested: u64, current: u64 },
+    /// The conversation is not the one that a [fenced](crate::shards::Shards::since) handle asks for.
+    #[error("the conversation was erased since that version")]
+    ErasedSince,
     /// The window takes more than `bytes_max` in a response between nodes.
     #[error("the window takes more than {bytes_max} bytes")]
     WindowTooLarge { bytes_max: u64 },

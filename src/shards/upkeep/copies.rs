@@ -91,7 +91,7 @@ pub(in crate::shards) async fn copy_forks(shards: Weak<ShardsState>, mut new_pin
     // When this node has first seen each pin. Clocks of other nodes do not count.
     let mut seen: HashMap<PendingCopy, Instant> = HashMap::new();
     for look in 0_usize.. {
-        let Some(inner) = shards.upgrade().map(Shards) else { return };
+        let Some(inner) = shards.upgrade().map(Shards::of) else { return };
         let found = inner.pending_copies().await;
         let may_rest = found.is_none();
         let mut pending = found.unwrap_or_default();

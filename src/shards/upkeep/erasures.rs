@@ -28,7 +28,7 @@ const RECORDS_MAX: usize = 10_000;
 /// Finishes erasures of the groups that are led here. Ends when the shards are dropped.
 pub(in crate::shards) async fn finish_erasures(shards: Weak<ShardsState>) {
     loop {
-        let Some(inner) = shards.upgrade().map(Shards) else { return };
+        let Some(inner) = shards.upgrade().map(Shards::of) else { return };
         if let Ok(attached) = inner.attached() {
             inner.finish_once(attached).await;
         }

@@ -40,7 +40,7 @@ pub(in crate::shards) async fn end_conversations(
     beats: Beats,
 ) {
     loop {
-        let Some(inner) = shards.upgrade().map(Shards) else { return };
+        let Some(inner) = shards.upgrade().map(Shards::of) else { return };
         let ended = inner.end_overdue().await;
         drop(inner);
         match ended {
@@ -51,7 +51,9 @@ pub(in crate::shards) async fn end_conversations(
             }
         }
         earlier_ends.mark_unchanged();
-        let Some(end_ms) = shards.upgrade().map(|inner| Shards(inner).next_end_ms()) else { return };
+        let Some(end_ms) = shards.upgrade().map(|inner| Shards::of(inner).next_end_ms()) else {
+            return;
+        };
         if until(end_ms, &mut earlier_ends, beats).await.is_err() {
             return;
         }

@@ -53,7 +53,7 @@ pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Be
     let mut full_since = None;
     loop {
         beats.wait(LOOK_INTERVAL).await;
-        let Some(shards) = shards.upgrade().map(Shards) else { return };
+        let Some(shards) = shards.upgrade().map(Shards::of) else { return };
         let mut due = shards.due_replies().await.unwrap_or_else(|error| {
             warn!(event = "reply_upkeep_failed", %error);
             Vec::new()

@@ -114,6 +114,7 @@ mod tests {
             continues: None,
             chunks: Vec::new(),
             take_over: false,
+            write: None,
         };
         fixture.command("c0", Action::BeginReply(Box::new(begin)));
         let write = |name, from| {

@@ -77,6 +77,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("POST /v1/conversations/{id}/replies/{reply}/chunks", &[WRITERS]),
     ("POST /v1/conversations/{id}/replies/{reply}/end", &[WRITERS]),
     ("POST /v1/conversations/{id}/replies/{reply}/stop", &[WRITERS, "stop"]),
+    ("POST /v1/conversations/{id}/replies/current/stop", &[WRITERS, "stop"]),
     ("GET /v1/conversations/{id}/replies/{reply}/stream", &[READERS, TOKENS, STREAMS]),
     ("GET /internal/digests", &["backup"]),
     ("GET /internal/versions", &["backup"]),

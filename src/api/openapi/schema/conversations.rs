@@ -189,6 +189,8 @@ pub(crate) struct ForkOf {
     /// `messages` or `all`.
     #[schema(pattern = "^(text|messages|all)$")]
     see: Option<String>,
+    /// A version of the source. The request fails with `409 erased` if the source was erased since.
+    since: Option<u64>,
 }
 
 /// How windows are built.

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::{Format, NewMessage, Part};
+use super::{Format, ModelCall, NewMessage, Part, Settings};
 
 #[derive(ToSchema)]
 pub(crate) struct BeginReply {
@@ -30,6 +30,22 @@ pub(crate) struct BeginReply {
     if_version: Option<u64>,
     /// What to do if a reply is open. The default is `reject`.
     if_replying: Option<IfReplying>,
+    /// Messages in the reply's format, which are appended before the reply begins. None by default.
+    #[schema(max_items = 1000)]
+    events: Option<Vec<NewMessage>>,
+    /// One message to append, in place of `events`.
+    event: Option<NewMessage>,
+    /// Rewinds all messages after this seq first, as an append does. By default, nothing is rewound.
+    rewind_to: Option<i64>,
+    /// Creates the conversation with these settings if it does not exist. With `call`, the default policy is
+    /// `auto`. By default, a missing conversation is a `404`.
+    create: Option<Settings>,
+    /// Keeps `events` from being appended again under another reply ID. 1 to 128 bytes. None by default.
+    #[schema(min_length = 1, max_length = 128)]
+    idempotency_key: Option<String>,
+    /// Returns the request for this model call. Also takes the parameters of a window, such as `cache_ttl`.
+    /// None by default.
+    call: Option<ModelCall>,
 }
 
 /// What happens while a reply is open: `reject` (the default), `stop` it first, or `proceed` alongside it.

@@ -7,7 +7,8 @@ use super::Part;
 use crate::api::error::body::Range;
 
 /// Describes a model call apart from its messages, so that the window fits beside the rest. The server counts
-/// the tokens and cache breakpoints of these fields, and does not add them to the request.
+/// the tokens and cache breakpoints of these fields. It adds only `instructions` to the request, and only in
+/// a begin or with `with_instructions`.
 #[derive(ToSchema)]
 pub(crate) struct ModelCall {
     /// The model's name, which selects the token estimator and the rules for the request. Without a known

@@ -7,9 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{
-    ALONE, EXACT_MAX, KEY_BYTES_MAX, digest, flag, optional, optional_number, parse_fields, positive,
-};
+use super::{ALONE, EXACT_MAX, Expected, KEY_BYTES_MAX, digest, flag, optional, parse_fields, positive};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
 use crate::conversation::Idempotency;
@@ -109,7 +107,7 @@ pub(crate) struct OverflowReport {
     /// `None` if the provider's error is about something else.
     pub overflow: Option<Overflow>,
     pub added_tokens: u32,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
 }
 
 impl OverflowReport {
@@ -123,6 +121,7 @@ impl OverflowReport {
             context_tokens: Option<&'a RawValue>,
             added_tokens: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
         let read = fields
@@ -134,7 +133,7 @@ impl OverflowReport {
         Ok(OverflowReport {
             receipt: receipt(fields.receipt)?,
             added_tokens: added_tokens(fields.added_tokens)?,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
             overflow: read.map(|read| Overflow {
                 input_tokens: input.or(read.input_tokens),
                 context_tokens: context.or(read.context_tokens),

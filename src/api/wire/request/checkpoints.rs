@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{BATCH_MAX, Extras, IN_LIST, flag, optional, optional_number, parse_fields};
+use super::{BATCH_MAX, Expected, Extras, IN_LIST, flag, optional, parse_fields};
 use crate::api::error::ApiError;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::shape::{List, Object, must_be, string};
@@ -38,8 +38,8 @@ struct EntryFields<'a> {
     copy_of: Option<&'a RawValue>,
 }
 
-/// `POST .../checkpoints`: the write, and `if_version`.
-pub(crate) fn checkpoints(bytes: &[u8]) -> Result<(WriteCheckpoints, Option<u64>), ApiError> {
+/// `POST .../checkpoints`: the write, and its preconditions.
+pub(crate) fn checkpoints(bytes: &[u8]) -> Result<(WriteCheckpoints, Expected), ApiError> {
     #[derive(Deserialize)]
     struct Fields<'a> {
         #[serde(borrow)]
@@ -48,6 +48,7 @@ pub(crate) fn checkpoints(bytes: &[u8]) -> Result<(WriteCheckpoints, Option<u64>
         remove: Option<List<&'a RawValue, MAX_CHECKPOINT_ENTRIES>>,
         create: Option<&'a RawValue>,
         if_version: Option<&'a RawValue>,
+        if_transcript: Option<&'a RawValue>,
     }
     let (fields, _): (Fields<'_>, _) = parse_fields(bytes, IN_LIST)?;
     let removed = |raw| string(raw).and_then(|text| key(&text)).ok_or_else(|| must_be("Each of remove", KEY));
@@ -57,7 +58,7 @@ pub(crate) fn checkpoints(bytes: &[u8]) -> Result<(WriteCheckpoints, Option<u64>
         add: items(fields.add, "add")?.into_iter().map(entry).collect::<Result<_, _>>()?,
         create: Extras::read(fields.create, None, None)?.create,
     };
-    Ok((write, optional_number(fields.if_version, "if_version")?))
+    Ok((write, Expected::read(fields.if_version, fields.if_transcript)?))
 }
 
 fn items<T, const MAX: usize>(list: Option<List<T, MAX>>, field: &str) -> Result<Vec<T>, ApiError> {

@@ -4,8 +4,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    IN_LIST, Location, Message, Messages, flag, named_estimator, named_format, optional, optional_number,
-    parse_fields, read, read_list, too_large,
+    Expected, IN_LIST, Location, Message, Messages, flag, named_estimator, named_format, optional,
+    optional_number, parse_fields, read, read_list, too_large,
 };
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string};
@@ -17,7 +17,7 @@ pub(crate) struct Compact<'a> {
     pub replacement: Vec<Message<'a>>,
     /// Replaces the node's estimator for these messages.
     pub estimator: Option<Estimator>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub options: CompactOptions,
 }
 
@@ -50,6 +50,7 @@ impl<'a> Compact<'a> {
             replacement: Option<Messages<'a>>,
             format: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             read_version: Option<&'a RawValue>,
             system: Option<&'a RawValue>,
             estimator: Option<&'a RawValue>,
@@ -73,7 +74,7 @@ impl<'a> Compact<'a> {
             from: optional_number(fields.from_seq, "from_seq")?,
             to: optional_number(fields.to_seq, "to_seq")?,
         };
-        let if_version = optional_number(fields.if_version, "if_version")?;
+        let expected = Expected::read(fields.if_version, fields.if_transcript)?;
         let format = named_format(fields.format)?;
         let too_many = |message| ApiError::InvalidRange { message, covering: None };
         // Released versions ignored `summary` alongside `replacement`.
@@ -91,7 +92,7 @@ impl<'a> Compact<'a> {
             return Err(ApiError::InvalidRequest(message.into()));
         }
         let estimator = named_estimator(fields.estimator)?;
-        Ok(Compact { range, replacement, estimator, if_version, options })
+        Ok(Compact { range, replacement, estimator, expected, options })
     }
 }
 

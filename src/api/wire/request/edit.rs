@@ -4,8 +4,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    ALONE, Message, digest, if_replying, key_digest, named_estimator, named_format, optional_number,
-    parse_fields,
+    ALONE, Expected, Message, digest, if_replying, key_digest, named_estimator, named_format, parse_fields,
 };
 use crate::api::error::ApiError;
 use crate::conversation::{Idempotency, IfReplying};
@@ -19,7 +18,7 @@ pub(crate) struct Edit<'a> {
     pub format: Option<Format>,
     pub estimator: Option<Estimator>,
     pub idempotency: Option<Idempotency>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub if_replying: Option<IfReplying>,
 }
 
@@ -34,6 +33,7 @@ impl<'a> Edit<'a> {
             estimator: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'a>, _) = parse_fields(bytes, ALONE)?;
@@ -49,7 +49,7 @@ impl<'a> Edit<'a> {
             format: named_format(fields.format)?,
             estimator: named_estimator(fields.estimator)?,
             idempotency,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
             if_replying: if_replying(fields.if_replying)?,
         })
     }

@@ -16,6 +16,7 @@ pub(crate) enum ForkOf {
     Log {
         id: ConversationId,
         at_seq: u64,
+        since: Option<u64>,
     },
     Shared(SharedVersion),
 }
@@ -27,6 +28,7 @@ pub(crate) struct SharedVersion {
     pub at_version: u64,
     pub fingerprint: Option<Fingerprint>,
     pub view: View,
+    pub since: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -37,11 +39,13 @@ pub(super) struct ForkFields<'a> {
     at_version: Option<&'a RawValue>,
     fingerprint: Option<&'a RawValue>,
     see: Option<&'a RawValue>,
+    since: Option<&'a RawValue>,
 }
 
 impl ForkOf {
     pub(super) fn read(fields: Object<ForkFields<'_>>) -> Result<ForkOf, ApiError> {
-        let ForkFields { id, at_seq, at_version, fingerprint, see } = fields.expect("fork_of")?;
+        let ForkFields { id, at_seq, at_version, fingerprint, see, since } = fields.expect("fork_of")?;
+        let since = optional_number(since, "fork_of.since")?;
         let id = id.and_then(string).and_then(|id| ConversationId::parse(&id).ok());
         let id = id.ok_or_else(|| must_be("fork_of.id", "the id of what is forked"))?;
         let parse = |raw: &RawValue| Fingerprint::parse(&string(raw)?);
@@ -49,7 +53,9 @@ impl ForkOf {
         let view = optional(see, "fork_of.see", "text, messages or all", |raw| View::parse(&string(raw)?))?;
         match (optional_number(at_seq, "fork_of.at_seq")?, optional_number(at_version, "fork_of.at_version")?)
         {
-            (Some(at_seq), None) if fingerprint.is_none() && view.is_none() => Ok(ForkOf::Log { id, at_seq }),
+            (Some(at_seq), None) if fingerprint.is_none() && view.is_none() => {
+                Ok(ForkOf::Log { id, at_seq, since })
+            }
             (Some(_), _) => {
                 let message =
                     "fork_of.at_seq copies the whole log, so it excludes at_version, fingerprint and see";
@@ -60,6 +66,7 @@ impl ForkOf {
                 at_version,
                 fingerprint,
                 view: view.unwrap_or(View::Text),
+                since,
             })),
             (None, None) => Err(must_be("fork_of.at_seq", "a whole number")),
         }

@@ -42,8 +42,8 @@ use super::shape::{Items, List, Object, is_object, must_be, string, whole_number
 use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
 use crate::conversation::{
-    EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES, NewExpiry, Policy,
-    Put, RetentionPeriod, valid_trigger_ratio,
+    EventId, Guard, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES, NewExpiry,
+    Policy, Put, RetentionPeriod, valid_trigger_ratio,
 };
 use crate::formats::Format;
 use crate::formats::date::date;
@@ -93,7 +93,7 @@ pub(crate) struct AppendOptions {
     /// The idempotency record as a node of release 0.1.0 would have stored it, if that differs from
     /// `idempotency`.
     pub older_idempotency: Option<Idempotency>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub if_replying: Option<IfReplying>,
     pub queues: bool,
     /// `None` for a plain append. Boxed, so that plain appends do not need memory for it.
@@ -127,6 +127,7 @@ impl<'a> Append<'a> {
             estimator: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
             create: Option<&'a RawValue>,
             metadata: Option<&'a RawValue>,
@@ -150,10 +151,10 @@ impl<'a> Append<'a> {
         if !is_batch && bytes.len() > one_bytes_max {
             return Err(too_large("The request body".into(), one_bytes_max));
         }
-        let if_version = optional_number(fields.if_version, "if_version")?;
+        let expected = Expected::read(fields.if_version, fields.if_transcript)?;
         let (if_replying, queues) = if_replying_or_queue(fields.if_replying)?;
         let extras = Extras {
-            rewind_to: optional(fields.rewind_to, "rewind_to", SIGNED, |raw| integer(raw.get()))?,
+            rewind_to: rewind_to(fields.rewind_to)?,
             replace: flag(fields.replace, "replace")?,
             keep_ids: flag(fields.keep_ids, "keep_ids")?,
             ..Extras::read(fields.create, fields.metadata, fields.close)?
@@ -179,7 +180,7 @@ impl<'a> Append<'a> {
             is_batch,
             idempotency,
             older_idempotency,
-            if_version,
+            expected,
             if_replying,
             queues,
             extras,
@@ -231,7 +232,7 @@ pub(crate) struct Rewind {
     pub to_seq: i64,
     /// The format in which the response returns the rewound messages.
     pub format: Option<Format>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub idempotency: Option<Idempotency>,
     pub if_replying: Option<IfReplying>,
 }
@@ -244,6 +245,7 @@ impl Rewind {
             to_seq: Option<&'a RawValue>,
             format: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
         }
@@ -255,7 +257,7 @@ impl Rewind {
             to_seq,
             idempotency: key_digest(fields.idempotency_key)?.map(|key| Idempotency { key, body }),
             format: named_format(fields.format)?,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
             if_replying: if_replying(fields.if_replying)?,
         })
     }
@@ -267,7 +269,7 @@ pub(crate) struct Settings {
     pub put: Put,
     /// With a copy of the log, `put` is empty.
     pub fork_of: Option<ForkOf>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
 }
 
 impl Settings {
@@ -287,6 +289,7 @@ impl Settings {
             #[serde(default, deserialize_with = "even_null")]
             expires_at: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             fork_of: Option<Object<ForkFields<'a>>>,
         }
         let fields: Fields<'_> =
@@ -302,7 +305,7 @@ impl Settings {
             optional(fields.metadata, "metadata", "an object", object)?.map(bounded_metadata).transpose()?;
         // A ratio alongside the policy takes precedence over one inside it.
         let trigger_ratio = trigger_ratio.or_else(|| policy.as_ref().and_then(Policy::trigger_ratio));
-        let if_version = optional_number(fields.if_version, "if_version")?;
+        let expected = Expected::read(fields.if_version, fields.if_transcript)?;
         let time = |raw, field| optional(raw, field, "a date in RFC 3339, or a Unix time", any_date_ms);
         let put = Put {
             token_budget,
@@ -318,13 +321,13 @@ impl Settings {
             let message = "fork_of goes with no other settings: a fork begins with those of its source";
             return Err(ApiError::InvalidRequest(message.into()));
         }
-        Ok(Settings { put, fork_of, if_version })
+        Ok(Settings { put, fork_of, expected })
     }
 }
 
 /// `PATCH .../metadata`: a JSON object, as received. If its only field is an object called `metadata`, that
-/// object is the patch. `if_version` may be sent alongside it, as in a `PUT`, and is returned with the patch.
-pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiError> {
+/// object is the patch. Preconditions may be sent alongside it, as in a `PUT`, and are returned with it.
+pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Expected), ApiError> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Wrapped<'a> {
@@ -332,6 +335,8 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
         metadata: &'a RawValue,
         #[serde(alias = "ifVersion")]
         if_version: Option<&'a RawValue>,
+        #[serde(alias = "ifTranscript")]
+        if_transcript: Option<&'a RawValue>,
     }
     let raw: &RawValue = serde_json::from_str(checked(bytes, 0)?.0).map_err(syntax)?;
     if !is_object(raw) {
@@ -339,17 +344,46 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
     }
     let wrapped =
         serde_json::from_str::<Wrapped>(raw.get()).ok().filter(|wrapped| is_object(wrapped.metadata));
-    let Wrapped { metadata, if_version } = wrapped.unwrap_or(Wrapped { metadata: raw, if_version: None });
-    Ok((bounded_metadata(metadata.get())?, optional_number(if_version, "if_version")?))
+    let wrapped = wrapped.unwrap_or(Wrapped { metadata: raw, if_version: None, if_transcript: None });
+    Ok((
+        bounded_metadata(wrapped.metadata.get())?,
+        Expected::read(wrapped.if_version, wrapped.if_transcript)?,
+    ))
 }
 
-/// Reads `if_version` from a body of any shape, and ignores everything else.
-pub(crate) fn if_version(bytes: &[u8]) -> Result<Option<u64>, ApiError> {
-    let given = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).ok();
-    optional_number(
-        given.and_then(|fields| fields.get("if_version").or(fields.get("ifVersion")).copied()),
-        "if_version",
-    )
+/// The versions that a write expects.
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
+pub(crate) struct Expected {
+    /// `if_version`.
+    pub version: Option<u64>,
+    /// `if_transcript`.
+    pub transcript: Option<u64>,
+}
+
+impl Expected {
+    pub(crate) fn version(version: Option<u64>) -> Expected {
+        Expected { version, transcript: None }
+    }
+
+    /// Reads them from a body of any shape, and ignores everything else.
+    pub(crate) fn in_any(bytes: &[u8]) -> Result<Expected, ApiError> {
+        let given = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).unwrap_or_default();
+        let field = |name, camel_case| given.get(name).or(given.get(camel_case)).copied();
+        Expected::read(field("if_version", "ifVersion"), field("if_transcript", "ifTranscript"))
+    }
+
+    fn read(version: Option<&RawValue>, transcript: Option<&RawValue>) -> Result<Expected, ApiError> {
+        Ok(Expected {
+            version: optional_number(version, "if_version")?,
+            transcript: optional_number(transcript, "if_transcript")?,
+        })
+    }
+}
+
+impl From<Expected> for Guard {
+    fn from(Expected { version, transcript }: Expected) -> Guard {
+        Guard { version, transcript, ..Guard::default() }
+    }
 }
 
 /// The messages of a batch or a replacement.
@@ -489,6 +523,10 @@ fn optional<'a, T>(
     raw.map(|raw| read(raw).ok_or_else(|| must_be(field, expected))).transpose()
 }
 
+fn rewind_to(raw: Option<&RawValue>) -> Result<Option<i64>, ApiError> {
+    optional(raw, "rewind_to", SIGNED, |raw| integer(raw.get()))
+}
+
 /// Reads a whole number that may be absent.
 fn optional_number(raw: Option<&RawValue>, field: &str) -> Result<Option<u64>, ApiError> {
     optional(raw, field, "a whole number", whole_number)
@@ -517,14 +555,15 @@ fn expiry(seconds: Option<&RawValue>, at: Option<&RawValue>) -> Result<Option<Ne
     }
 }
 
-/// A retention period, and the `if_version` of its request.
-pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Option<u64>), ApiError> {
+/// A retention period, and the preconditions of its request.
+pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Expected), ApiError> {
     #[derive(Deserialize)]
     struct Fields<'a> {
         #[serde(borrow)]
         seconds: Option<&'a RawValue>,
         grace_seconds: Option<&'a RawValue>,
         if_version: Option<&'a RawValue>,
+        if_transcript: Option<&'a RawValue>,
     }
     let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
     let in_ms = |raw: Option<&RawValue>, field: &str| {
@@ -536,7 +575,7 @@ pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Option<
         after_ms: in_ms(fields.seconds, "seconds")?,
         grace_ms: in_ms(fields.grace_seconds, "grace_seconds")?,
     };
-    Ok((period, optional_number(fields.if_version, "if_version")?))
+    Ok((period, Expected::read(fields.if_version, fields.if_transcript)?))
 }
 
 fn positive(raw: &RawValue) -> Option<u64> {

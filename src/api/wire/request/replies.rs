@@ -7,13 +7,15 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    ALONE, IN_LIST, Message, Messages, bounded_metadata, event_ids, flag, named_estimator, named_format,
-    object, optional, optional_number, parse_fields, read_list, too_large,
+    Expected, Extras, IN_LIST, Location, Message, Messages, bounded_metadata, checked, event_ids, flag,
+    key_digest, named_estimator, named_format, object, optional, optional_number, parse_fields, read,
+    read_list, rewind_to, too_large,
 };
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
-use crate::conversation::{EventId, IfReplying};
+use crate::conversation::{EventId, Idempotency, IfReplying, Write};
 use crate::formats::Format;
+use crate::formats::intake::Digests;
 use crate::formats::receipt::in_chunk;
 use crate::formats::reply::ReplyFormat;
 use crate::tokens::Estimator;
@@ -40,12 +42,17 @@ pub(crate) struct Begin {
     pub take_over: bool,
     /// The new writer begins a new attempt. Implies `take_over`.
     pub restart: bool,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub if_replying: Option<IfReplying>,
+    /// What to apply before the reply begins. It lacks its messages, whose tokens are not counted yet.
+    pub write: Option<Write>,
+    /// The model call for which to return a request.
+    pub call: Option<String>,
 }
 
 impl Begin {
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Begin, ApiError> {
+    /// Also returns the messages to append. They are in the reply's format.
+    pub(crate) fn parse(bytes: &[u8], one_bytes_max: usize) -> Result<(Begin, Vec<Message<'_>>), ApiError> {
         #[derive(Deserialize)]
         struct Fields<'a> {
             #[serde(borrow)]
@@ -57,10 +64,16 @@ impl Begin {
             take_over: Option<&'a RawValue>,
             restart: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
+            event: Option<&'a RawValue>,
+            events: Option<Messages<'a>>,
+            rewind_to: Option<&'a RawValue>,
+            create: Option<&'a RawValue>,
+            idempotency_key: Option<&'a RawValue>,
+            call: Option<&'a RawValue>,
         }
-        // The metadata will lie one level deep in a message, as it does in this body.
-        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE - 1)?;
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, IN_LIST)?;
         let format = fields.format.and_then(string).and_then(|name| ReplyFormat::parse(&name));
         let format = format.ok_or_else(|| {
             must_be("format", &format!("one of {}", ReplyFormat::ALL.map(ReplyFormat::name).join(", ")))
@@ -74,8 +87,41 @@ impl Begin {
         let idle_seconds =
             optional(fields.idle_seconds, "idle_seconds", "a whole number from 5 to 600", idle)?;
         let metadata = optional(fields.metadata, "metadata", "an object", object)?;
+        // The metadata will lie one level deep in a message.
+        metadata.map(|json| checked(format!("[{json}]").as_bytes(), 0).map(drop)).transpose()?;
         let restart = flag(fields.restart, "restart")?;
-        Ok(Begin {
+
+        let of_messages = format.of_messages();
+        let messages = match (fields.event, fields.events) {
+            (None, None) => Vec::new(),
+            (None, Some(many)) => {
+                read_list(many, 0, of_messages, "events", one_bytes_max, ApiError::InvalidRequest)?
+            }
+            (Some(one), None) if one.get().len() > one_bytes_max => {
+                return Err(too_large("event".into(), one_bytes_max));
+            }
+            (Some(one), None) => {
+                checked(one.get().as_bytes(), 0)?;
+                vec![read(one, of_messages, Location::One("event"))?]
+            }
+            (Some(_), Some(_)) => return Err(ApiError::InvalidRequest("event excludes events".into())),
+        };
+        let extras =
+            Extras { rewind_to: rewind_to(fields.rewind_to)?, ..Extras::read(fields.create, None, None)? };
+        let key = key_digest(fields.idempotency_key)?;
+        let has_write = !messages.is_empty() || extras != Extras::default();
+        if has_write && continues.is_some() {
+            return Err(ApiError::InvalidRequest("continues excludes events, rewind_to and create".into()));
+        }
+        let write = Write {
+            event_ids: event_ids(&messages, "events", false)?,
+            idempotency: key
+                .map(|key| Idempotency { key, body: extras.digest_with(Digests::of(&messages).whole) }),
+            create: extras.create,
+            rewind_to: extras.rewind_to,
+            ..Write::default()
+        };
+        let begin = Begin {
             format,
             estimator: fields.estimator.and_then(string).map(String::from),
             metadata: metadata.map(bounded_metadata).transpose()?,
@@ -83,9 +129,12 @@ impl Begin {
             continues,
             take_over: flag(fields.take_over, "take_over")? || restart,
             restart,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
             if_replying: if_replying(fields.if_replying)?,
-        })
+            write: has_write.then_some(write),
+            call: optional(fields.call, "call", "an object", object)?.map(String::from),
+        };
+        Ok((begin, messages))
     }
 }
 
@@ -134,7 +183,7 @@ pub(crate) struct End<'a> {
     pub messages: Option<Vec<Message<'a>>>,
     pub event_ids: Vec<Option<EventId>>,
     pub estimator: Option<Estimator>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
 }
 
 impl<'a> End<'a> {
@@ -151,6 +200,7 @@ impl<'a> End<'a> {
             format: Option<&'a RawValue>,
             estimator: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
         }
         let fields: Fields<'a> =
             if bytes.trim_ascii().is_empty() { Fields::default() } else { parse_fields(bytes, IN_LIST)?.0 };
@@ -165,7 +215,7 @@ impl<'a> End<'a> {
             event_ids: event_ids(messages.as_deref().unwrap_or_default(), field, false)?,
             messages,
             estimator: named_estimator(fields.estimator)?,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
         })
     }
 }

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    BATCH_MAX, BATCH_PARTS_MAX, Extras, IN_LIST, Location, Message, digest, flag, if_replying, key_digest,
-    named_estimator, named_format, optional_number, parse_fields, too_large,
+    BATCH_MAX, BATCH_PARTS_MAX, Expected, Extras, IN_LIST, Location, Message, digest, flag, if_replying,
+    key_digest, named_estimator, named_format, optional_number, parse_fields, too_large,
 };
 use crate::api::error::ApiError;
 use crate::api::wire::file_links::LinkedFile;
@@ -36,7 +36,7 @@ pub(crate) struct SyncRequest {
     pub query: ComparedQuery,
     pub estimator: Option<Estimator>,
     pub idempotency: Option<Idempotency>,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub if_replying: Option<IfReplying>,
     pub create: Option<Put>,
     pub metadata: Option<Bytes>,
@@ -57,6 +57,7 @@ struct Fields<'a> {
     estimator: Option<&'a RawValue>,
     idempotency_key: Option<&'a RawValue>,
     if_version: Option<&'a RawValue>,
+    if_transcript: Option<&'a RawValue>,
     if_replying: Option<&'a RawValue>,
     create: Option<&'a RawValue>,
     metadata: Option<&'a RawValue>,
@@ -117,7 +118,7 @@ impl SyncRequest {
             },
             estimator: named_estimator(fields.estimator)?,
             idempotency,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
             if_replying: if_replying(fields.if_replying)?,
             create,
             metadata,

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{ALONE, flag, if_replying, optional_number, parse_fields};
+use super::{ALONE, Expected, flag, if_replying, optional_number, parse_fields};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string};
 use crate::conversation::{IfReplying, Relation, RelationKind};
@@ -11,7 +11,7 @@ use crate::conversation::{IfReplying, Relation, RelationKind};
 /// `POST .../switch`.
 pub(crate) struct Switch {
     pub to_seq: u64,
-    pub if_version: Option<u64>,
+    pub expected: Expected,
     pub if_replying: Option<IfReplying>,
 }
 
@@ -22,19 +22,20 @@ impl Switch {
             #[serde(borrow)]
             to_seq: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_transcript: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
         Ok(Switch {
             to_seq: seq(fields.to_seq, "to_seq")?,
-            if_version: optional_number(fields.if_version, "if_version")?,
+            expected: Expected::read(fields.if_version, fields.if_transcript)?,
             if_replying: if_replying(fields.if_replying)?,
         })
     }
 }
 
-/// `POST .../edits`: a relation, `append` and `if_version`.
-pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, bool, Option<u64>), ApiError> {
+/// `POST .../edits`: a relation, `append` and the preconditions.
+pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, bool, Expected), ApiError> {
     #[derive(Deserialize)]
     struct Fields<'a> {
         #[serde(borrow)]
@@ -44,6 +45,7 @@ pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, bool, Option<u64>), Ap
         of_seq: Option<&'a RawValue>,
         append: Option<&'a RawValue>,
         if_version: Option<&'a RawValue>,
+        if_transcript: Option<&'a RawValue>,
     }
     let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
     let name = fields.r#type.and_then(string).unwrap_or_default();
@@ -61,7 +63,7 @@ pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, bool, Option<u64>), Ap
     if appends && !relation.is_copy() {
         return Err(must_be("type", "copy or moved to append"));
     }
-    Ok((relation, appends, optional_number(fields.if_version, "if_version")?))
+    Ok((relation, appends, Expected::read(fields.if_version, fields.if_transcript)?))
 }
 
 fn seq(raw: Option<&RawValue>, field: &'static str) -> Result<u64, ApiError> {

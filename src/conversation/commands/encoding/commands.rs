@@ -77,6 +77,9 @@ const SUMMARISE: u8 = 40;
 const PATCH_UNTOUCHED: u8 = 41;
 const BEGIN_REPLY: u8 = 48;
 const CHANGE_REPLY: u8 = 49;
+/// A write, followed by the layout of `BEGIN_REPLY`.
+const WRITE_AND_BEGIN_REPLY: u8 = 50;
+const STOP_TURN: u8 = 51;
 const SWITCH: u8 = 56;
 const RELATE: u8 = 57;
 const PATCH_EVENT: u8 = 58;
@@ -135,7 +138,9 @@ impl Action {
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
             Action::Fork(_) => FORK_WITH_SUPERSEDED,
             Action::Fill(_) => FILL,
+            Action::BeginReply(begin) if begin.write.is_some() => WRITE_AND_BEGIN_REPLY,
             Action::BeginReply(_) => BEGIN_REPLY,
+            Action::StopTurn => STOP_TURN,
             Action::ChangeReply(_) => CHANGE_REPLY,
             Action::Switch(switch) if switch.knows_revisions => SWITCH_TO_NEWEST_REVISION,
             Action::Switch(_) => SWITCH,
@@ -234,7 +239,7 @@ impl Action {
             Action::Withdraw { number } => out.varint(*number),
             Action::Retain(period) => write_some(out, period, |out, period| period.write_to(out)),
             Action::Overflow { max_tokens } => out.varint(*max_tokens),
-            Action::Tombstone | Action::Erase | Action::Expire => {}
+            Action::Tombstone | Action::Erase | Action::Expire | Action::StopTurn => {}
         }
     }
 
@@ -314,7 +319,11 @@ impl Action {
                 Action::Fork(Box::new(Fork { has_pinned: ordinal == FORK_WITH_PINNED, ..fork }))
             }
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
-            BEGIN_REPLY => Action::BeginReply(Box::new(BeginReply::read_from(input, base, locations)?)),
+            BEGIN_REPLY | WRITE_AND_BEGIN_REPLY => {
+                let has_write = ordinal == WRITE_AND_BEGIN_REPLY;
+                Action::BeginReply(Box::new(BeginReply::read_from(input, has_write, base, locations)?))
+            }
+            STOP_TURN => Action::StopTurn,
             CHANGE_REPLY => Action::ChangeReply(Box::new(ChangeReply::read_from(input, base, locations)?)),
             SWITCH | SWITCH_TO_NEWEST_REVISION => {
                 Action::Switch(Switch::read_from(input, ordinal != SWITCH, base, locations)?)
@@ -412,7 +421,7 @@ impl Command {
             input.u8()
         };
         matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_18)))
-            && ordinal() == Ok(BEGIN_REPLY)
+            && matches!(ordinal(), Ok(BEGIN_REPLY | WRITE_AND_BEGIN_REPLY))
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of

@@ -35,6 +35,7 @@ const ERASURES_DONE: u8 = 17;
 const PINNED_BY_NUMBER: u8 = 18;
 const REPLIED: u8 = 48;
 const CHUNKS: u8 = 49;
+const BEGUN: u8 = 50;
 const QUEUED: u8 = 72;
 const CHECKPOINTED: u8 = 80;
 
@@ -52,6 +53,8 @@ const EVENT_ID_TAKEN: u8 = 10;
 const CONVERSATION_EXISTS: u8 = 11;
 const TOO_MANY_PINS: u8 = 12;
 const BEING_COPIED: u8 = 13;
+const ERASED_SINCE: u8 = 14;
+const MOVED_ON: u8 = 15;
 const STALE_SUMMARY: u8 = 40;
 const REPLYING: u8 = 48;
 const REPLY_ENDED: u8 = 49;
@@ -168,6 +171,11 @@ impl Outcome {
                 reply.write_to(&mut out);
                 out.flag(*changed);
             }
+            Outcome::Begun { reply, written } => {
+                out.u8(BEGUN);
+                reply.write_to(&mut out);
+                write_written(&mut out, written);
+            }
             Outcome::Chunks(results) => {
                 out.u8(CHUNKS);
                 write_list(&mut out, results, |out, result| {
@@ -244,6 +252,10 @@ impl Outcome {
             REPLIED => Outcome::Replied {
                 reply: Box::new(ReplyInfo::read_from(&mut input)?),
                 changed: input.flag()?,
+            },
+            BEGUN => Outcome::Begun {
+                reply: Box::new(ReplyInfo::read_from(&mut input)?),
+                written: read_written(&mut input)?,
             },
             CHUNKS => Outcome::Chunks(read_list(&mut input, |input| {
                 Ok(match input.u8()? {
@@ -405,6 +417,12 @@ fn write_rejection(out: &mut Writer, rejection: &Rejection) {
             out.u8(ERASED_LATELY);
             out.varint(*retry_after_ms);
         }
+        Rejection::ErasedSince => out.u8(ERASED_SINCE),
+        Rejection::MovedOn { current, rewritten } => {
+            out.u8(MOVED_ON);
+            out.varint(*current);
+            out.flag(*rewritten);
+        }
         Rejection::EventIdTaken { seq } => {
             out.u8(EVENT_ID_TAKEN);
             out.varint(*seq);
@@ -457,6 +475,8 @@ fn read_rejection(input: &mut Reader) -> Result<Rejection, CodecError> {
         INVALID_METADATA => Rejection::InvalidMetadata { message: input.text()?.to_owned() },
         PRECONDITION_FAILED => Rejection::PreconditionFailed { current: read_some(input, Reader::varint)? },
         ERASED_LATELY => Rejection::Erased { retry_after_ms: input.varint()? },
+        ERASED_SINCE => Rejection::ErasedSince,
+        MOVED_ON => Rejection::MovedOn { current: input.varint()?, rewritten: input.flag()? },
         EVENT_ID_TAKEN => Rejection::EventIdTaken { seq: input.varint()? },
         CONVERSATION_EXISTS => Rejection::ConversationExists,
         TOO_MANY_PINS => Rejection::TooManyPins,

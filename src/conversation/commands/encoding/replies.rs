@@ -23,13 +23,14 @@ const END_WITH_NOTE: u8 = 6;
 const FINISH_WITH_NOTE: u8 = 7;
 
 impl BeginReply {
-    /// What stays in the journal, in order: the [`ReplyOptions`] and the first chunks.
+    /// What stays in the journal after the messages of the write, in order: the [`ReplyOptions`] and the first chunks.
     pub fn bodies(&self) -> [Chunks; 2] {
         let estimator = self.estimator.as_deref().unwrap_or_default().as_bytes();
         [Chunks::new(&[estimator, self.metadata.as_deref().unwrap_or_default()]), Chunks::new(&self.chunks)]
     }
 
     pub(crate) fn write_to(&self, out: &mut Writer) {
+        self.write.iter().for_each(|write| write.write_to(out));
         write_reply_id(out, &self.reply);
         out.bytes(self.format.as_bytes());
         out.varint(self.idle_seconds.into());
@@ -40,9 +41,14 @@ impl BeginReply {
 
     pub(crate) fn read_from(
         input: &mut Reader,
+        has_write: bool,
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<BeginReply, CodecError> {
+        let write = has_write.then(|| Write::read_from(input, base, locations)).transpose()?;
+        if write.as_ref().is_some_and(|it| it.close || it.queue.is_some() || !it.copies.is_empty()) {
+            return Err(CodecError::Invalid("write that begins a reply"));
+        }
         let reply = read_reply_id(input)?;
         let format = read_format(input)?;
         let idle_seconds = input.varint_u32()?;
@@ -51,7 +57,17 @@ impl BeginReply {
         let ReplyOptions { estimator, metadata, .. } =
             ReplyOptions::from_chunks(read_chunks(input, base, locations)?.iter());
         let chunks = read_chunks(input, base, locations)?.iter().collect();
-        Ok(BeginReply { reply, format, estimator, metadata, idle_seconds, continues, chunks, take_over })
+        Ok(BeginReply {
+            reply,
+            format,
+            estimator,
+            metadata,
+            idle_seconds,
+            continues,
+            chunks,
+            take_over,
+            write,
+        })
     }
 }
 

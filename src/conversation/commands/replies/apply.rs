@@ -1,95 +1,14 @@
-//! Applies the commands of replies. Only finishing makes a version, see `finish`.
+//! Applies the commands of replies that have begun. Only finishing makes a version, see `finish`.
 
-use super::turns::IfReplying;
-use super::{BeginReply, ChangeReply, EndReply, ReplyStep};
+use super::{ChangeReply, EndReply, ReplyStep};
 use crate::commands::apply::{ChangeTo, Effects};
-use crate::record::queue::QueueState;
 use crate::record::rejection::Stopped;
 use crate::replies::chunks::{ChunkWrite, Chunks};
-use crate::replies::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
-use crate::replies::{
-    MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7, ReplyInfo, ReplyStatus,
-};
+use crate::replies::state::{MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
+use crate::replies::{MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7, ReplyInfo, ReplyStatus};
 use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Rejection};
 
 impl ChangeTo<'_> {
-    /// Begins a reply, or takes it over. The entry's locations are those of [`BeginReply::bodies`].
-    pub(crate) fn begin_reply(&mut self, begin: &BeginReply) -> Result<Effects, Stopped> {
-        let entry = self.entry;
-        // Recognise a retry before checking the preconditions, so that the retry does not stop any reply.
-        if let Some(at) = self.conversation.replies.position(&begin.reply) {
-            let reply = &mut self.conversation.replies.list[at];
-            if begin.take_over {
-                reply.check_open()?;
-                reply.info.writer = entry.index;
-                reply.heard = entry.index;
-            }
-            return Ok(self.replied(at, begin.take_over));
-        }
-        self.may_write(None)?;
-        entry.command.guard.check(Some(&*self.conversation))?;
-        if let Some(seq) = begin.continues {
-            self.has_event(seq)?;
-            if self.own_id(seq)?.is_some_and(|own| own.content == EventId::ERASED) {
-                let message = format!("event {seq} was redacted");
-                let rejected =
-                    Stopped::from(Rejection::InvalidRange { message, covering: None }).effects()?;
-                return Ok(self.repeating(Some(seq), rejected));
-            }
-            // Replacing an outdated revision would rewind all turns after it.
-            if self.rules().continues_only_transcript() && !self.log().transcript()?.contains(seq) {
-                let message = format!("event {seq} was rewound or replaced, so it cannot be continued");
-                return Err(Rejection::InvalidRange { message, covering: None }.into());
-            }
-        }
-        self.check_turn(begin.continues)?;
-        if self.conversation.open_replies() >= MAX_OPEN_REPLIES {
-            return Err(Rejection::TooManyReplies.into());
-        }
-        // After a restore, the queue may have messages that nothing holds. Let them join before the reply.
-        let mut joined = self.wrote(0, false);
-        if self.conversation.queue_state() == Some(QueueState::Due) {
-            self.join(&mut joined)?;
-        }
-        // Finishing a reply that continues a message replaces the events after that message. It must keep
-        // those that joined from the queue, so the reply counts as begun before the join.
-        let began_at =
-            if begin.continues.is_some() { self.conversation.joined().map(|it| it.first_at) } else { None };
-        let info = ReplyInfo {
-            id: begin.reply.clone(),
-            format: begin.format.clone(),
-            begun: entry.index,
-            writer: entry.index,
-            next: 0,
-            bytes: 0,
-            idle_seconds: begin.idle_seconds,
-            status: ReplyStatus::Open,
-            end: None,
-            has_chunks: true,
-        };
-        let details =
-            Details { began_at: began_at.unwrap_or(self.conversation.version), versions_made: 0, note: None };
-        let mut reply = Reply {
-            info,
-            options: Some(entry.locations[0]),
-            continues: begin.continues,
-            heard: entry.index,
-            since_ms: entry.command.now_ms,
-            pieces: Vec::new(),
-            packed: 0,
-            redacted: None,
-            details: self.rules().records_reply_details().then_some(details),
-        };
-        reply.add(&Chunks::new(&begin.chunks), 0, entry.locations[1]);
-        if entry.command.guard.if_replying == IfReplying::Beside && self.conversation.open_replies() > 0 {
-            self.conversation.annotations.get_or_insert_default().has_replies_side_by_side = true;
-        }
-        self.conversation.replies.forget_last();
-        self.conversation.replies.list.push(reply);
-        let Effects { outcome, changed, .. } = self.replied(self.conversation.replies.list.len() - 1, true);
-        Ok(Effects { outcome, changed, ..joined })
-    }
-
     pub(crate) fn change_reply(&mut self, change: &ChangeReply) -> Result<Effects, Stopped> {
         let replies = &self.conversation.replies;
         let is_meant = |at: &usize| change.begun.is_none_or(|begun| begun == replies.list[*at].info.begun);
@@ -178,7 +97,7 @@ impl ChangeTo<'_> {
 
 impl Reply {
     /// Rejects unless the reply takes chunks.
-    fn check_open(&self) -> Result<(), Rejection> {
+    pub(super) fn check_open(&self) -> Result<(), Rejection> {
         match self.info.status {
             ReplyStatus::Open => Ok(()),
             status => Err(Rejection::ReplyEnded { status }),

@@ -7,6 +7,7 @@ use crate::replies::chunks::Chunks;
 use crate::replies::{ReplyId, ReplyStatus};
 
 pub(crate) mod apply;
+pub(super) mod begin;
 mod finish;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,8 @@ pub struct BeginReply {
     /// The first chunks.
     pub chunks: Vec<Bytes>,
     pub take_over: bool,
+    /// Applied first, in the same step. It neither closes, queues nor copies, and excludes `continues`.
+    pub write: Option<Write>,
 }
 
 /// What the writer says at the end of its reply.

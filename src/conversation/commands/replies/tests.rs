@@ -32,6 +32,7 @@ fn beginning(name: &str) -> BeginReply {
         continues: None,
         chunks: Vec::new(),
         take_over: false,
+        write: None,
     }
 }
 

@@ -6,6 +6,8 @@
 //! [`Guard::stopped_at`](crate::Guard::stopped_at). The second attempt is checked against the log at that
 //! version, so the events of the stopped replies do not change what the command means.
 
+use std::ops::Range;
+
 use crate::commands::apply::ChangeTo;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
 use crate::record::rejection::Stopped;
@@ -88,12 +90,23 @@ impl ChangeTo<'_> {
 impl Conversation {
     /// Whether every version after this one was made by the end of a reply, or by the join that followed.
     pub(crate) fn only_replies_ended_since(&self, version: u64) -> bool {
-        let made = self.replies.list.iter().filter_map(|reply| {
-            let end = reply.info.end.as_ref().filter(|end| end.version > version)?;
-            Some(reply.details.as_ref().map_or(end.seqs.len() as u64, |details| details.versions_made))
-        });
-        let made = made.sum::<u64>() + self.joined_since(self.inner(version));
+        let made: u64 = self.ends_of_replies_since(version).map(|made| made.end - made.start).sum();
         version >= self.first_version() && version.checked_add(made) == Some(self.version())
+    }
+
+    /// The versions after this one that were made by the end of a reply, or by the join that followed.
+    pub(crate) fn ends_of_replies_since(&self, version: u64) -> impl Iterator<Item = Range<u64>> {
+        let ends = self.replies.list.iter().filter_map(move |reply| {
+            let end = reply.info.end.as_ref().filter(|end| end.version > version)?;
+            let made = reply.details.as_ref().map_or(end.seqs.len() as u64, |details| details.versions_made);
+            let after = end.version + 1;
+            Some(after.saturating_sub(made)..after.max(made))
+        });
+        let join = self.joined().map(|joined| {
+            let first = self.outer(joined.last_at) + 1;
+            first..first + self.joined_since(self.inner(version))
+        });
+        ends.chain(join)
     }
 }
 
@@ -122,14 +135,15 @@ impl Command {
         matches!(self.action, Action::Edit(_)) && self.guard.if_replying.proceeds()
     }
 
-    /// Prepares a command under [`Rules::Protocol7`](crate::Rules) for another attempt. Its conditions held
-    /// when it was rejected, and then the stopped replies brought the conversation to `version`. So if it
-    /// required a version, it now requires that one.
+    /// Prepares a command for another attempt. Its conditions held when it was rejected, and then its
+    /// proposer brought the conversation to `version`: by letting the queue join, or by stopping replies
+    /// under [`Rules::Protocol7`](crate::Rules). So if it required a version, it now requires that one.
     pub fn follow_replies(&mut self, version: u64) {
         let named_revisions = self.guard.one_of.take_if(|one_of| *one_of != Revisions::Any);
         if self.guard.version.is_some() || named_revisions.is_some() {
             self.guard.version = Some(version);
         }
+        self.guard.transcript = self.guard.transcript.and(Some(version));
         if let Action::Append { if_version: Some(expected), .. } = &mut self.action {
             *expected = version;
         }

@@ -225,6 +225,7 @@ impl Traffic<'_> {
                 continues: (number == 0).then_some(seq),
                 chunks: Vec::new(),
                 take_over: false,
+                write: None,
             })),
             19 | 20 => {
                 Action::Switch(Switch { to_seq: seq, from_bodies: self.bodies(id), knows_revisions: true })
