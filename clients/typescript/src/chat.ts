@@ -7,7 +7,7 @@ import { isFromModel } from "./data/metadata.js";
 import { knownZone, timed } from "./data/times.js";
 import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
-import { checkGeneration, Generation } from "./http/generation.js";
+import { Fence, fenced } from "./http/fence.js";
 import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
 import type { TokenOptions } from "./http/token.js";
 import { backoff, isRefused, path, randomId, segment, sleep } from "./http/transport.js";
@@ -139,9 +139,9 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
    */
   time_zone?: string | null | undefined;
   /**
-   * The conversation's `version` when your job or page read it. If the conversation was cleared since, then `append`,
-   * `note`, `sync`, `edit`, `request`, `complete`, `reply` and `turn` throw `erased`. Unlike `if_version`, it allows any
-   * other change. By default, they use whichever conversation has the ID.
+   * The conversation's `version` when your job or page read it. If the conversation was cleared or erased since, every
+   * request throws `erased`. Unlike `if_version`, it allows any other change. By default, requests reach whichever
+   * conversation has the ID.
    */
   since?: number | undefined;
 }
@@ -149,11 +149,10 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
 /** A handle for one conversation, which remembers its format and settings. `Fastpaca.conversation` returns one. */
 export class Chat {
   readonly id: string;
-  /** The client for this conversation's requests. Unlike `root`, it checks `owned_by` before its first request. */
+  /** The client for this conversation's requests. Unlike `root`, it applies `owned_by` and `since`. */
   private readonly client: Endpoints;
   private readonly owner?: Owner<Endpoints>;
   private readonly others: Others;
-  private readonly generation: Generation;
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly zone?: string;
@@ -179,10 +178,9 @@ export class Chat {
   ) {
     this.id = conversationId(id);
     this.owner = Owner.of(root, id, options);
-    this.client = this.owner?.client ?? root;
+    this.client = fenced(this.owner?.client ?? root, id, options.since);
     this.others = new Others(this.client.http, this.id, options);
     const [room, { fallback, time_zone, since, ...rest }] = splitRoom(withoutOwner(options));
-    this.generation = new Generation(this.client.http, this.id, since);
     this.zone = knownZone(time_zone, root.http);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.owner?.addTo(this.settings) ?? this.settings, room.context_tokens);
@@ -204,11 +202,14 @@ export class Chat {
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended | Queued> {
     const [list, options = {}] = (Array.isArray(given[0]) ? given : [given]) as [object[], AppendOptions?];
+    return this.appendWith(this.client, list, options);
+  }
+
+  private appendWith(client: Endpoints, list: object[], options: AppendOptions): Promise<Appended> {
     const messages = list.map((message) => timed(message, this.zone));
     const defaults = { format: this.format, create: this.create, estimator: this.estimator };
     const events = messages.length === 1 ? messages[0] : messages;
-    const send = (receipt?: string) =>
-      this.write({ ...defaults, receipt, ...options }, (options) => this.client.append(this.id, events, options));
+    const send = (receipt?: string) => client.append(this.id, events, { ...defaults, receipt, ...options });
     return this.checked(this.receipts.write(messages.some(isFromModel), send));
   }
 
@@ -234,17 +235,9 @@ export class Chat {
       // is already stored, the server keeps its original timestamp.
       const dated = list.map((message, at) => (at === list.length - 1 ? timed(message, this.zone) : message));
       const all = { create: this.create, estimator: this.estimator, ...options, format };
-      return this.write(all, (options) => this.client.sync(this.id, dated, options));
+      return this.client.sync(this.id, dated, all);
     };
     return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);
-  }
-
-  /** Sends a write, which with the option `since` cannot reach a cleared conversation. */
-  private write<Options extends { if_version?: number | undefined }, Written extends object>(
-    options: Options,
-    send: (options: Options) => Promise<Written>,
-  ): Promise<Written> {
-    return this.generation.write((if_version) => send({ ...options, if_version }), options.if_version);
   }
 
   /** The name of the token estimator for the handle's current model, or `undefined` to use the server's default. */
@@ -264,7 +257,7 @@ export class Chat {
    */
   note(kind: string, data: unknown, options: Omit<AppendOptions, "format"> = {}): Promise<Appended> {
     const event = { role: "assistant", parts: [{ type: `data-${kind}`, data }] };
-    return this.write({ create: this.create, ...options }, (options) => this.client.append(this.id, event, options));
+    return this.client.append(this.id, event, { create: this.create, ...options });
   }
 
   /**
@@ -283,7 +276,7 @@ export class Chat {
    */
   async request<F extends Format = Format>(options: RequestOptions = {}): Promise<ModelRequest<F>> {
     const query = this.receipts.retry;
-    const { request, version, receipt, given, probe } = await this.repeatableRequest(options, query);
+    const { request, version, receipt, given, probe } = await this.repeatableRequest(this.client, options, query);
     this.receipts.add(receipt, version);
     this.receipts.repeatable = query && { query, given, probe };
     return request;
@@ -315,17 +308,18 @@ export class Chat {
     // tools again.
     if (format === "ai-sdk") throw new TypeError("with the AI SDK, use turn() of fastpaca/ai-sdk");
     let receipt: string | undefined;
-    let version = 0;
-    const recovery = new Recovery(this.caller, () => ({ receipt }));
+    const fence = new Fence(this.client, this.id);
+    const recovery = new Recovery(this.callerWith(fence.client), () => ({ receipt }));
     recovery.isInFunction = true;
-    const { failedProbes } = this.caller.http;
+    const { failedProbes } = this.client.http;
     if ((failedProbes.get(this.id) ?? 0) >= FAILED_PROBES_MAX) recovery.query = {};
     let hasResponse = false;
     const attempt = async (): Promise<T> => {
       let given: GivenRequest | undefined;
       try {
-        const read = await this.repeatableRequest(options, recovery.query);
-        ({ receipt, version, given } = read);
+        const read = await this.repeatableRequest(fence.client, options, recovery.query);
+        fence.bind(read.version);
+        ({ receipt, given } = read);
         signal?.throwIfAborted();
         const response = await this.running(() => call(read.request));
         await throwIfRejected(response, this.others.hasExpanded);
@@ -341,9 +335,8 @@ export class Chat {
       failedProbes.delete(this.id);
       await recovery.succeeded();
       return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
-        const append = (if_version?: number) => this.append(messages, { format, usage, receipt, if_version });
-        const ofRequest = new Generation(this.client.http, this.id, version);
-        if (messages.length > 0) await unlessAborted(ofRequest.write(append), signal);
+        if (messages.length === 0) return;
+        await unlessAborted(this.appendWith(fence.client, messages, { format, usage, receipt }), signal);
       });
     };
     return unlessAborted(attempt().then(finish), signal).finally(() => {
@@ -360,9 +353,9 @@ export class Chat {
     }
   }
 
-  private get caller(): Caller {
-    const { client, id, others } = this;
-    return { http: client.http, id, others, room: () => this.room, fallback: this.options.fallback };
+  private callerWith({ http }: Endpoints): Caller {
+    const { id, others } = this;
+    return { http, id, others, room: () => this.room, fallback: this.options.fallback };
   }
 
   /**
@@ -370,22 +363,23 @@ export class Chat {
    * the provider's SDK runs the tools itself: such a call is never retried, and `query` could select a probe, which is
    * a test request that the provider may reject (see `model-call/recovery.ts`).
    */
-  private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
+  private async repeatableRequest(client: Endpoints, options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
     this.calls.runsTools = areRunnable(tools);
     const retry = this.calls.runsTools ? undefined : query;
-    let read = await this.requestWithReceipt({ ...options, ...retry });
+    let read = await this.requestWithReceipt(client, { ...options, ...retry });
     // Tell the server only once that a probe (a test request without fallback steps) is about to be sent, even if a
     // reply reads its request twice. The server would conclude from a second announcement that the first probe had
     // failed.
     const { repeatable } = this.receipts;
     const isAnnounced = repeatable?.probe && repeatable.query === retry;
-    const skipping = isAnnounced ? undefined : await announceProbe(this.caller, read, retry);
-    if (skipping) read = await this.requestWithReceipt({ ...options, ...skipping });
+    const skipping = isAnnounced ? undefined : await announceProbe(this.callerWith(client), read, retry);
+    if (skipping) read = await this.requestWithReceipt(client, { ...options, ...skipping });
     return { ...read, given: watched(read.request, tools) };
   }
 
   private async requestWithReceipt(
+    client: Endpoints,
     given: RequestOptions,
   ): Promise<{ request: any; version: number; receipt?: string; probe?: boolean }> {
     const { format = this.format, cache_ttl = this.cacheTtl, ...options } = given;
@@ -400,7 +394,7 @@ export class Chat {
         staysApart(instructions, cache_ttl),
         query.preamble_id,
       ];
-      return this.client.window(this.id, {
+      return client.window(this.id, {
         ...query,
         format,
         cache_ttl,
@@ -410,7 +404,6 @@ export class Chat {
     const read = await this.others.read((lacks) =>
       this.read({ ...options, instructions: instructions ?? "", lacks }, send),
     );
-    await this.generation.confirm(read.window.version);
     const window = { ...read.window, request: withMessages(read.window.request, read.messages) };
     const { policy } = this.create;
     const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
@@ -429,7 +422,8 @@ export class Chat {
    */
   async reportOverflow(error?: unknown): Promise<boolean> {
     this.receipts.moveOn();
-    return (await reportOverflow(this.caller, { receipt: this.receipts.newest }, error)) !== undefined;
+    const caller = this.callerWith(this.client);
+    return (await reportOverflow(caller, { receipt: this.receipts.newest }, error)) !== undefined;
   }
 
   /**
@@ -590,10 +584,9 @@ export class Chat {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
     // An open stream answers the handle's last request. A function reads its own, after the reply has begun.
     const version = this.receipts.takeVersion();
-    const isEarlier = typeof source !== "function" && version !== undefined;
-    const generation = isEarlier ? new Generation(this.client.http, this.id, version) : this.generation;
-    const requests = { receipts: this.receipts, caller: this.caller, generation };
-    const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
+    const client = fenced(this.client, this.id, typeof source === "function" ? undefined : version);
+    const requests = { receipts: this.receipts, caller: this.callerWith(client) };
+    const reply = await Reply.begin(client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;
   }
@@ -719,7 +712,7 @@ export class Chat {
     this.base.forget();
     this.receipts.moveOn();
     const all = { format: this.format, estimator: this.estimator, ...options };
-    return this.write(all, (options) => this.client.edit(this.id, event, message, options));
+    return this.client.edit(this.id, event, message, all);
   }
 
   /**
@@ -750,8 +743,9 @@ export class Chat {
    */
   async fork(id: Id, atSeq?: number): Promise<Chat> {
     const fork = new Chat(this.root, id, { ...this.options, since: undefined });
-    await this.owner?.check();
-    await fork.client.fork(this.id, id, atSeq ?? (await this.get()).last_seq);
+    const source = await this.get();
+    const fork_of = { id: this.id, at_seq: atSeq ?? source.last_seq, since: source.version };
+    await fork.client.put(id, { fork_of });
     return fork;
   }
 
@@ -786,7 +780,6 @@ export class Chat {
      */
     create?: boolean;
   }): Promise<Conversation> {
-    // Check that the conversation exists before the `PUT` below, which would recreate an erased conversation.
     const patch = async () => {
       if (metadata) await this.client.patchMetadata(this.id, metadata, { touch });
       return this.get();
@@ -796,7 +789,9 @@ export class Chat {
       await this.createEmpty();
       return patch();
     });
-    return Object.keys(settings).length === 0 ? current : this.client.put(this.id, settings);
+    if (Object.keys(settings).length === 0) return current;
+    // Without `since`, the `PUT` would recreate a conversation that was just erased.
+    return fenced(this.client, this.id, current.version).put(this.id, settings);
   }
 
   /**
@@ -825,13 +820,13 @@ export class Chat {
       since?: number | undefined;
     } = {},
   ): Promise<boolean> {
+    const fence = new Fence(this.client, this.id, since);
     for (let attempt = 1; ; attempt++) {
       try {
-        const now = await this.get();
-        since ??= now.version;
-        if (now.version !== since) await checkGeneration(this.client.http, this.id, since);
+        const now = await fence.client.get(this.id);
+        fence.bind(now.version);
         const keys = change(now);
-        if (keys) await this.client.patchMetadata(this.id, keys, { touch: false, if_version: now.version });
+        if (keys) await fence.client.patchMetadata(this.id, keys, { touch: false, if_version: now.version });
         return Boolean(keys);
       } catch (error) {
         if (isRefused(error, "not_found", "tombstoned", "erased")) return false;
@@ -874,34 +869,19 @@ export class Chat {
    * Erases the conversation, and resolves to an empty one with the same ID and this handle's settings and owner.
    *
    * The stored metadata, such as a title, is erased too. Forks keep their copy of the text. Replies and summaries that
-   * are in progress store nothing more, but your own appends need `if_version` or the option `since` for that.
+   * are in progress store nothing more, but your own appends need the option `since` for that.
    *
    * The conversation need not exist. If this call fails, repeat it, because appends may be rejected until then. Throws
    * `not_owner` if the conversation has another owner than `owned_by`, or if another owner has created it between the
    * two steps.
    */
   async clear(): Promise<Conversation> {
-    await this.eraseOwn();
-    this.owner?.forget();
+    // `precondition_failed` means that the erasure's response was lost, and that the ID was created again meanwhile.
+    await this.erase().catch((error) => isRefused(error, "not_found", "precondition_failed") || Promise.reject(error));
     this.base.forget();
     this.receipts.moveOn();
-    this.client.recent.forget(this.id);
     this.client.http.failedProbes.delete(this.id);
-    return this.client.create(this.id, this.create);
-  }
-
-  /** Erases the conversation whose owner has just been checked, and never one that has replaced it. */
-  private async eraseOwn(): Promise<void> {
-    for (;;) {
-      try {
-        this.owner?.forget();
-        const if_version = this.owner && (await this.get()).version;
-        return await this.client.http.json("DELETE", path(this.id, "", { erase: true, if_version }));
-      } catch (error) {
-        if (isRefused(error, "not_found")) return;
-        if (!isRefused(error, "conflict")) throw error;
-      }
-    }
+    return (this.owner?.client ?? this.root).create(this.id, this.create);
   }
 
   /**
@@ -909,7 +889,9 @@ export class Chat {
    * and creates the conversation if it does not exist.
    */
   async token(user: string, options: TokenOptions = {}): Promise<string> {
-    await this.owner?.check(this.create);
+    // Signing sends no request that the server could fence, so an earlier check does not count.
+    this.owner?.forget();
+    await this.owner?.check(this.create, this.options.since);
     return this.root.token(user, { ...options, conversation: this.id });
   }
 }

@@ -3,7 +3,6 @@
 
 import { chunkEncoder } from "./data/json.js";
 import { Reader, readerOf, Stream } from "./data/streams.js";
-import type { Generation } from "./http/generation.js";
 import {
   Http,
   isFinal,
@@ -65,6 +64,11 @@ export interface ReplyOptions {
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
   /**
+   * Throws `moved_on` if the transcript has changed since this version. Unlike `if_version`, it allows notes, metadata
+   * and summaries. Not checked by default.
+   */
+  if_transcript?: number | undefined;
+  /**
    * The server ends the reply as abandoned if it receives nothing from this process for this many seconds, from 5 to
    * 600. The client sends heartbeats automatically, so a slow model does not cause this timeout. The default is 30. Any
    * reply is also abandoned after one hour.
@@ -109,8 +113,6 @@ export interface ReplyOptions {
 export interface Requests {
   receipts: Receipts;
   caller: Caller;
-  /** The reply may begin only in this generation of the conversation. */
-  generation: Generation;
 }
 
 /**
@@ -160,7 +162,7 @@ export class Reply<T> implements AsyncIterable<T> {
     try {
       const url = path(conversation, `/replies/${segment(id)}`);
       const put = (body: object) => http.json<{ writer?: string; next: number }>("PUT", url, body);
-      let begun = await requests.generation.write((if_version) => put({ ...body, if_version }), body.if_version);
+      let begun = await put(body);
       // Take over the reply if its random ID already exists. Nobody else knows the ID, so an earlier attempt of this
       // request began the reply, and its response was lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });

@@ -92,7 +92,7 @@ export async function* watch(client: Endpoints, id: string, options: WatchOption
       }
       // Report the conversation as erased if it existed earlier in this watch but is now missing. The erasure happened
       // while the stream was disconnected.
-      if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
+      if (hasBegun && isRefused(error, "not_found", "erased")) return yield ERASED;
       // Retry a transient error. Before the first snapshot, retry only if the caller has passed `onConnection`, and so
       // can show that the page is offline.
       if (!(hasBegun || onConnection) || isFinal(error)) throw error;

@@ -314,9 +314,10 @@ export interface PutOptions extends Settings {
   /**
    * Creates the conversation as a copy of another. `{ id, at_seq }` copies the events of the conversation `id` up to
    * that seq, and also its settings, so you cannot pass other settings. `{ id, at_version, fingerprint, see? }` copies
-   * only what a share link shows. By default, a new conversation starts empty.
+   * only what a share link shows. With `since`, a version of the source, it throws `erased` if the source was cleared
+   * since. By default, a new conversation starts empty.
    */
-  fork_of?: ({ id: string } & ({ at_seq: number } | SharedOptions)) | undefined;
+  fork_of?: ({ id: string; since?: number } & ({ at_seq: number } | SharedOptions)) | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
   /**
@@ -712,6 +713,11 @@ export interface AppendOptions {
    */
   if_version?: number | undefined;
   /**
+   * Throws `moved_on` if the transcript has changed since this version. Unlike `if_version`, it allows notes, metadata
+   * and summaries. Not checked by default.
+   */
+  if_transcript?: number | undefined;
+  /**
    * What to do if this write adds a user message or rewinds while a model's reply is still streaming. `reject` (the
    * default) throws the error `replying`, and `stop` stops the reply first. `proceed` adds the message while the reply
    * continues, but acts as `reject` if the write rewinds. Other writes, such as a note without a rewind, ignore this
@@ -760,7 +766,7 @@ export interface AppendOptions {
 
 export interface SyncOptions extends Pick<
   AppendOptions,
-  "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"
+  "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_transcript" | "if_replying" | "estimator"
 > {
   /**
    * Allows the list to drop or change stored messages, as after an edit or a regenerate. The server then rewinds the
@@ -813,7 +819,7 @@ export interface SyncOptions extends Pick<
 /** What a sync has changed. */
 export interface Synced {
   /**
-   * The conversation's version after the sync. Pass it as `if_version` when you begin the reply, so that a duplicate
+   * The conversation's version after the sync. Pass it as `if_transcript` when you begin the reply, so that a duplicate
    * request cannot start a second reply.
    */
   version: number;
@@ -905,6 +911,11 @@ export interface RewindOptions {
    * nothing.
    */
   if_version?: number | undefined;
+  /**
+   * Throws `moved_on` if the transcript has changed since this version. Unlike `if_version`, it allows notes, metadata
+   * and summaries. Not checked by default.
+   */
+  if_transcript?: number | undefined;
   /**
    * What to do if a model's reply is still streaming. `reject` (the default) throws the error `replying`, and `stop`
    * stops the reply first.

@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { Fastpaca } from "fastpaca";
 
-import { all, assistant, before, fp, KEY, model, proxy, user } from "./support.js";
+import { all, assistant, before, fp, KEY, model, proxy, user, warnings } from "./support.js";
 
 const owned_by = { user: "ana" };
 const response = (text) => ({ choices: [{ message: assistant(text) }] });
@@ -54,40 +54,110 @@ test("a busy chat receives its reply, and is cleared", async (t) => {
   const chat = newChat({ owned_by });
   await chat.append(user("Hello"));
   let count = 0;
-  before(t, /^DELETE |events$/, () => ++count % 20 && fp.patchMetadata(chat.id, { count }), Infinity);
+  before(t, /^DELETE |^POST .*\/events/, () => fp.patchMetadata(chat.id, { count: ++count }), Infinity);
   await chat.complete(() => response("Hi"));
   assert.deepEqual(await chat.messages(), [user("Hello"), assistant("Hi")]);
-  assert.deepEqual([(await chat.clear()).last_seq, count], [0, 40]);
+  assert.deepEqual([(await chat.clear()).last_seq, count], [0, 2]);
 });
 
-for (let conflicts = 0; conflicts < 10; conflicts++)
-  test(`a response and a clear leave the chat that replaces theirs after ${conflicts} conflicts`, async (t) => {
-    let [chat, count] = [];
-    const interfere = async () => {
-      if (count++ < conflicts) return fp.patchMetadata(chat.id, { count });
-      count = -Infinity;
-      await fp.http.json("DELETE", `/v1/conversations/${chat.id}?erase=true&`);
-      await fp.put(chat.id, { metadata: { user: "ben" } });
-    };
-    before(t, /^DELETE .*[^&]$|events$/, () => count >= 0 && interfere(), Infinity);
-    for (const [write, code] of [
-      [() => chat.complete(() => response("Secret")), "erased"],
-      [() => chat.clear(), "not_owner"],
-    ]) {
-      chat = newChat({ owned_by });
-      await chat.append(user("Old"));
-      count = 0;
-      await assert.rejects(write(), { code });
-      const { metadata, last_seq } = await fp.get(chat.id);
-      assert.deepEqual([metadata, last_seq], [{ user: "ben" }, 0]);
-    }
-  });
+test("an owner's erasure survives a lost response", async (t) => {
+  const losing = new Set(["DELETE"]);
+  const relay = await proxy(t, ({ method }) => (losing.delete(method) ? "lost" : undefined));
+  const chat = newChat({ owned_by }, new Fastpaca(relay.url, KEY));
+  await chat.append(user("Old"));
+  assert.deepEqual([await chat.erase(), losing.size], [await fp.erase(chat.id), 0]);
+});
+
+const REQUESTS = {
+  messages: (chat) => chat.messages(),
+  get: (chat) => chat.get(),
+  request: (chat) => chat.request(),
+  follow: (chat) => chat.follow(0).next(),
+  append: (chat) => chat.append(user("Ana's")),
+  update: (chat) => chat.update({ metadata: { user: "ana" }, create: true }),
+  reply: (chat) => chat.reply(() => ReadableStream.from(["Hi"]), { format: "text" }),
+  fork: (chat) => chat.fork(crypto.randomUUID(), 1),
+  token: (chat) => chat.token("ana"),
+  redact: (chat) => chat.redact(1),
+  erase: (chat) => chat.erase(),
+  clear: (chat) => chat.clear(),
+};
+
+test("a handle with an owner or with `since` never reaches the next owner's chat", async () => {
+  const client = new Fastpaca(fp.url, KEY, { keyName: "key" });
+  for (const [name, send] of Object.entries(REQUESTS)) {
+    const chat = newChat({ owned_by }, client);
+    const { version: since } = await chat.append(user("Old"));
+    const late = client.conversation(chat.id, { format: "openai-chat", owned_by, since });
+    await late.get();
+    await fp.erase(chat.id);
+    await fp.put(chat.id, { metadata: { user: "ben" } });
+    await fp.append(chat.id, user("Ben's"));
+    const bens = await fp.get(chat.id);
+    await assert.rejects(send(chat), { code: "not_owner" }, name);
+    await assert.rejects(send(late), { code: "erased" }, name);
+    assert.deepEqual(await fp.get(chat.id), bens, name);
+  }
+});
+
+test("an owner's handle goes on after another of its handles has cleared the chat", async () => {
+  const chat = newChat({ owned_by });
+  await chat.append(user("Old"));
+  await fp.conversation(chat.id, { owned_by }).clear();
+  await chat.append(user("New"));
+  assert.deepEqual(await chat.messages(), [user("New")]);
+});
+
+test("the retry of an owner's append does not bring a cleared message back", async (t) => {
+  const losing = new Set();
+  const relay = await proxy(t, ({ method }) => (losing.delete(method) ? "lost" : undefined));
+  const chat = newChat({ owned_by }, new Fastpaca(relay.url, KEY));
+  await chat.append(user("Old"));
+  losing.add("POST");
+  let attempts = 0;
+  before(t, /^POST .*\/events/, () => ++attempts === 2 && fp.conversation(chat.id, { owned_by }).clear(), 2);
+  await assert.rejects(chat.append(user("Secret")), { code: "erased" });
+  assert.deepEqual(await chat.messages(), []);
+});
+
+test("a fork does not copy the chat that has replaced its source", async (t) => {
+  const chat = newChat({ owned_by });
+  await chat.append(user("Old"));
+  const id = crypto.randomUUID();
+  before(t, /^PUT /, () =>
+    fp
+      .conversation(chat.id)
+      .clear()
+      .then(() => fp.append(chat.id, user("Ben's"))),
+  );
+  await assert.rejects(chat.fork(id), { code: "erased" });
+  await assert.rejects(fp.get(id), { code: "not_found" });
+});
+
+test("a change of settings does not bring back a chat that was erased meanwhile", async (t) => {
+  const chat = newChat();
+  await chat.append(user("Old"));
+  before(t, /^PUT /, () => fp.erase(chat.id));
+  await assert.rejects(chat.update({ token_budget: 900 }), { code: "erased" });
+  await assert.rejects(chat.get(), { code: "not_found" });
+});
+
+test("a server that ignores the fences causes one warning", async (t) => {
+  const logged = warnings(t);
+  const ignored = ["since", "if_transcript, since", "fork_of.since, colour"];
+  const respond = async () => Response.json({ version: 1 }, { headers: { "fastpaca-ignored": ignored.shift() } });
+  t.mock.method(globalThis, "fetch", respond);
+  const chat = newChat({ since: 1 }, new Fastpaca(fp.url, KEY));
+  while (ignored.length > 0) await chat.get();
+  assert.match(logged(), /^.*Upgrade the server\.\n.*unknown names: colour$/);
+});
 
 const WRITES = {
   append: (chat) => chat.append(assistant("Secret")),
   note: (chat) => chat.note("secret", "Secret"),
   sync: (chat) => chat.sync([user("Old"), assistant("Secret")], { rewind: true }),
   edit: (chat) => chat.edit(1, user("Secret")),
+  patchEvent: (chat) => chat.patchEvent(1, { rating: "Secret" }),
   complete: (chat) => chat.complete(() => response("Secret")),
   reply: async (chat) => (await chat.reply(() => ReadableStream.from(["Secret"]), { format: "text" })).wait(),
 };
@@ -99,8 +169,6 @@ for (const [name, write] of Object.entries(WRITES))
       const late = fp.conversation(chat.id, { format: "openai-chat", since });
       if (isCleared) await chat.clear().then(() => chat.append(user("New")));
       else await chat.update({ metadata: { title: "Mine" } });
-      // A sync that changes nothing succeeds in either chat.
-      await late.sync(await chat.messages());
       await (isCleared ? assert.rejects(write(late), { code: "erased" }) : write(late));
       assert.equal(JSON.stringify(await all(chat.events())).includes("Secret"), !isCleared);
     }

@@ -55,7 +55,7 @@ test("a regenerate stays out of a chat that is cleared after the turn has read i
   const page = await app.page();
   await page.ask("Secret");
   await app.settled();
-  before(t, /\/sync$/, () => app.chat.clear());
+  before(t, /\/sync/, () => app.chat.clear());
   await page.regenerate();
   assert.deepEqual(page.errors, ["erased"]);
   await assertBeginsAnew(app);
@@ -150,29 +150,6 @@ for (const [owner, options] of Object.entries({ "no owner": {}, "an owner": { ow
     });
   }
 
-test("a queued message needs at most four writes, however often the chat changes", async (t) => {
-  const app = await appWith(["Hello"]);
-  let writes = 0;
-  before(t, /^POST .*\/events$/, () => app.chat.update({ metadata: { writes: ++writes } }), Infinity);
-  await app.enqueue("Next");
-  assert.deepEqual([writes, texts(await app.stored()).at(-1)], [4, "Next"]);
-});
-
-test("the plain append of a queued message to a busy chat is not repeated after a clear", async (t) => {
-  const app = await appWith(["Hello"]);
-  const { fetch } = globalThis;
-  t.mock.method(globalThis, "fetch", async (url, init) => {
-    if (!String(init?.body).includes("Secret")) return fetch(url, init);
-    await app.chat.update({ metadata: { progress: crypto.randomUUID() } });
-    const response = await fetch(url, init);
-    if (!response.ok) return response;
-    await app.chat.clear();
-    return new Response("", { status: 504 });
-  });
-  await assert.rejects(app.enqueue("Secret"), { status: 504 });
-  assert.equal(await countSecrets(app), 0);
-});
-
 for (const [failure, fail] of Object.entries({
   "an unavailable node": () => Response.json({ error: "unavailable", message: "no leader" }, { status: 503 }),
   "a refused connection": () => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } })),
@@ -188,19 +165,6 @@ for (const [failure, fail] of Object.entries({
     );
     await post(app);
     assert.deepEqual([failures < 0, await countSecrets(app)], [true, 1]);
-  });
-
-  test(`a queued message for a busy chat survives ${failure}`, async (t) => {
-    const app = await appWith(["Hello"]);
-    const { fetch } = globalThis;
-    let writes = 0;
-    t.mock.method(globalThis, "fetch", async (url, init) => {
-      if (!String(init?.body).includes("Secret")) return fetch(url, init);
-      await app.chat.update({ metadata: { writes: ++writes } });
-      return writes === 4 ? fail() : fetch(url, init);
-    });
-    await app.enqueue("Secret");
-    assert.deepEqual([writes, await countSecrets(app)], [5, 1]);
   });
 }
 
@@ -225,7 +189,7 @@ test("the metadata and settings of a turn stay out of a cleared chat", async (t)
     const options = {};
     const app = await appWith(["Hello"], options);
     Object.assign(options, settings);
-    before(t, new RegExp(`^(PATCH .*/metadata|PUT .*/${app.id}$)`), () => app.chat.clear());
+    before(t, new RegExp(`^(PATCH .*/metadata|PUT .*/${app.id}(\\?|$))`), () => app.chat.clear());
     await assert.rejects(post(app), { code: "erased" });
     const { metadata, trigger_ratio } = await app.chat.get();
     assert.deepEqual([metadata, trigger_ratio, await countSecrets(app)], [{}, 0.7, 0]);
@@ -248,7 +212,7 @@ test("with `since`, a first message stays out of a chat that is begun, cleared a
     await app.chat.clear();
     await app.chat.append({ ...secret, id: "new", parts: [{ type: "text", text: "New" }] });
   };
-  before(t, /\/sync$/, overtake);
+  before(t, /\/sync/, overtake);
   await assert.rejects(app.post({ id: app.id, message: secret }), { code: "erased" });
   assert.deepEqual(texts(await app.stored()), ["New"]);
 });

@@ -2,11 +2,9 @@
 
 import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
-import { Generation } from "../http/generation.js";
+import { fenced } from "../http/fence.js";
 import { owned, OwnerOptions } from "../http/owner.js";
-import { path, randomId } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
-import type { Appended, Queued } from "../types.js";
 import { invalid, newUserMessage } from "./message.js";
 import { nameOf } from "./room.js";
 import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
@@ -17,8 +15,6 @@ import type { TurnOptions } from "./turn.js";
  * that a message with its key had already passed the application's guards.
  */
 const ADAPTER_KEYS = ["langchain", "openai_agents", "pydantic_ai"];
-/** After this many conflicts, the chat counts as too busy for a conditional write. */
-const CONFLICTS_MAX = 3;
 
 /**
  * Queues the last message of the body. It joins the transcript once the open reply has ended and no tool call awaits a
@@ -46,23 +42,10 @@ export async function enqueue(
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);
   const estimator = estimatorFor(nameOf(model));
-  const stored = await store(owned(client, body.id, rest), body.id, { event: message, estimator });
+  client = owned(client, body.id, rest);
+  // Bind the append to the chat as it is now, so that a retry cannot store the message again after a clear.
+  const { version } = await client.get(body.id);
+  const append = { format: "ai-sdk", if_replying: "queue", estimator } as const;
+  const stored = await fenced(client, body.id, version).append(body.id, message, append);
   return "queued" in stored ? { queued: stored.queued } : {};
-}
-
-/**
- * Appends a message so that it cannot be stored both before and after a clear. Each attempt is conditional, because one
- * that has timed out may still arrive. A busy chat would reject those forever, so it gets a single plain attempt.
- */
-async function store(client: Fastpaca, id: string, fields: object): Promise<Appended | Queued> {
-  const { http } = client;
-  const url = path(id, "/events");
-  const append = { ...fields, format: "ai-sdk", if_replying: "queue", idempotency_key: randomId() };
-  const generation = new Generation(http, id, (await client.get(id)).version);
-  let conflicts = 0;
-  return generation.write<Appended | Queued>((if_version) =>
-    conflicts++ < CONFLICTS_MAX
-      ? http.json("POST", url, { ...append, if_version })
-      : http.json("POST", url, append, { atMostOnce: true }),
-  );
 }

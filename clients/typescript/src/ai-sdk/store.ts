@@ -86,7 +86,7 @@ export interface Stored extends Newest {
 type Event = FormattedEvent<UIMessage>;
 
 /**
- * Makes one attempt to store the messages that a browser has posted. Throws `conflict` if the conversation has changed
+ * Makes one attempt to store the messages that a browser has posted. Throws `conflict` if the transcript has changed
  * since it was read, so that `turn` tries again.
  */
 export class Store {
@@ -233,7 +233,7 @@ export class Store {
       return await this.add(sent, lost);
     } catch (error) {
       // The list was built from the log, so it lacks what was stored since, such as a reply that has just ended. The
-      // server compares the list before it checks `if_version`.
+      // server compares the list before it checks `if_transcript`.
       const version = isRefused(error, "moved_on") ? error.details.current_version : undefined;
       if (version !== undefined && version !== this.conversation?.version) throw changed();
       if (!isRefused(error, "too_large")) throw error;
@@ -308,8 +308,8 @@ export class Store {
    * again. Unlike appending the messages again, switching branches keeps their dates and patched metadata.
    */
   private async returnTo({ seq }: Event): Promise<never> {
-    const options = { if_version: this.conversation?.version, if_replying: this.options.if_replying };
-    await this.client.switch(this.body.id, seq, options).catch((error) => {
+    const options = { if_transcript: this.conversation?.version, if_replying: this.options.if_replying };
+    await unlessChanged(this.client.switch(this.body.id, seq, options)).catch((error) => {
       throw isRefused(error, "invalid_range") ? movedOn("the page has a message that was removed") : error;
     });
     throw changed();
@@ -470,30 +470,17 @@ export class Store {
   }
 
   private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<Newest & { appended: number[] }> {
-    const { create, if_replying, estimator } = this.options;
+    const { if_replying, estimator } = this.options;
     checkLinks(list, this.body.id);
-    // Even the first message needs an `if_version`, or a retry after a lost response could store it in a cleared chat.
-    const if_version = this.conversation?.version ?? (await this.createChat());
-    const {
-      version,
-      appended,
-      rewound,
-      seq = 0,
-    } = await this.client.sync(this.body.id, list, {
-      create,
-      if_replying,
-      estimator,
-      if_version,
-      ...options,
-      format: "ai-sdk",
-    });
+    const if_transcript = this.conversation?.version ?? (await this.createChat());
+    const all = { if_replying, estimator, if_transcript, ...options, format: "ai-sdk" } as const;
+    const { version, appended, rewound, seq = 0 } = await unlessChanged(this.client.sync(this.body.id, list, all));
     if (rewound && this.options.rewind && this.body.seen === undefined) {
       this.client.http.warnOnce("with `rewind`, a stale tab can rewind newer messages. Let the page send `seen`.");
     }
-    // Throw `conflict` if the sync wrote nothing and the chat's version has changed. The server does not check
-    // `if_version` for such a sync.
-    if (appended.length === 0 && !rewound && version !== if_version) throw changed();
-    return { version, seq, message: list[list.length - 1], appended };
+    // A sync that writes nothing succeeds at any version, so leave its check to the beginning of the reply.
+    const hasWritten = appended.length > 0 || rewound !== undefined;
+    return { version: hasWritten ? version : if_transcript, seq, message: list[list.length - 1], appended };
   }
 }
 
@@ -537,6 +524,16 @@ function fitsList({ erased, format }: Event): boolean {
 
 function isOnEveryPage({ id, role, metadata }: UIMessage): boolean {
   return id !== undefined && role !== "system" && !metadata?.interrupted;
+}
+
+/**
+ * Awaits a write with `if_transcript`, and throws `conflict` if that has failed, so that `turn` tries again. The server
+ * reports it as `moved_on`, which without the field `rewritten` means that the page is stale.
+ */
+export function unlessChanged<T>(write: Promise<T>): Promise<T> {
+  return write.catch((error) => {
+    throw isRefused(error, "moved_on") && "rewritten" in error.details ? changed() : error;
+  });
 }
 
 function changed(): Refused {

@@ -104,8 +104,8 @@ export async function* untilErased(chunks: AsyncIterable<Chunk>): AsyncGenerator
       yield chunk;
     }
   } catch (error) {
-    // Before the first chunk, `not_found` may be the route's own error.
-    if (!hasBegun || !isRefused(error, "not_found")) throw error;
+    // Before the first chunk, the rejection may be the route's own error.
+    if (!hasBegun || !isRefused(error, "not_found", "erased")) throw error;
     yield { type: "abort" };
   }
 }

@@ -3,7 +3,7 @@
 import type { ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
-import { checkGeneration } from "../http/generation.js";
+import { Fence, fenced } from "../http/fence.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
@@ -19,11 +19,11 @@ import { nameOf } from "./room.js";
 import type { Chunk, Tools } from "./sdk.js";
 import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
-import { requesterOf, Store, Stored, TurnBody } from "./store.js";
+import { requesterOf, Store, Stored, TurnBody, unlessChanged } from "./store.js";
 import { checkNames, waitingUntilStored } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
-/** The maximum number of times that `turn` tries to store the message and begin the reply, if other writes conflict. */
+/** The maximum number of times that `turn` tries to store the message and begin the reply, if others change the transcript. */
 const ATTEMPTS_MAX = 8;
 
 /**
@@ -217,7 +217,10 @@ export async function turn<T extends Tools | undefined = undefined>(
   const estimator = estimatorFor(nameOf(model));
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const owner = Owner.of(client, body.id, options);
-  client = owner?.client ?? client;
+  const unfenced = owner?.client ?? client;
+  // `history` gives a missing chat the version 0, so with that `since` the turn may still have to create its chat.
+  const fence = new Fence(unfenced, body.id, since || undefined);
+  client = fence.client;
   const others = new Others(client.http, body.id, options);
   checkNames(tools);
   const time_zone = knownZone(zone, client.http);
@@ -227,30 +230,29 @@ export async function turn<T extends Tools | undefined = undefined>(
   const warn = (message: string) => client.http.warnOnce(message);
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
   const storing = { create, if_replying, rewind, estimator, convertDataPart, time_zone };
-  const shortcut = new Shortcut(client, body, storing);
-  // A version of the conversation to which the turn belongs. After a clear, the body may contain erased messages.
-  let belongsTo = since;
+  const shortcut = new Shortcut(fenced(unfenced, body.id, since), body, storing);
+  // After a clear, the body may contain erased messages. So unless the turn has created the chat, as after an expiry,
+  // it stays with the chat that its page has seen, or in which the shortcut may have stored its message.
+  const bindToExisting = (version: number) => {
+    for (const known of [version, since, shortcut.mayBeStoredAt]) fence.bind(known);
+  };
   const createChat = async (): Promise<number> => {
     await owner?.check(create);
     const { version, created } = owner?.creation ?? (await client.sync(chat.id, [], { create, format: "ai-sdk" }));
-    // A chat that has expired is created by this turn. One that was missing in the middle of a clear is not.
-    if (!created && shortcut.mayBeStoredAt !== undefined)
-      await checkGeneration(client.http, chat.id, shortcut.mayBeStoredAt);
-    return (belongsTo = version);
+    if (created) fence.bind(version);
+    else bindToExisting(version);
+    return version;
   };
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
-    const found = await chat
+    const conversation = await chat
       .get()
       .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
-    if (found) belongsTo ??= shortcut.mayBeStoredAt;
-    // For `history`, a missing chat has the version 0.
-    const version = found?.version ?? 0;
-    if (belongsTo !== undefined && (found ? version > belongsTo : belongsTo > 0))
-      await checkGeneration(client.http, chat.id, belongsTo);
-    belongsTo = found?.version ?? belongsTo;
-    const conversation = found && (await withSettings(client, settings, found));
-    if (conversation && create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
+    if (conversation) {
+      bindToExisting(conversation.version);
+      await applySettings(client, settings, conversation);
+      if (create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
+    }
     const wasOvertaken = end !== undefined && end.version !== conversation?.version;
     client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });
     return new Store(client, body, conversation, storing, createChat).run();
@@ -258,10 +260,12 @@ export async function turn<T extends Tools | undefined = undefined>(
 
   for (let attempt = 1; ; attempt++) {
     let mayStop = false;
+    let storedAt: number | undefined;
     try {
       const stored = (attempt === 1 && (await shortcut.take())) || (await store());
-      const { version: if_version, messageId = generateMessageId?.() } = stored;
-      belongsTo = if_version;
+      const { messageId = generateMessageId?.() } = stored;
+      storedAt = stored.version;
+      fence.bind(storedAt);
       const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) =>
@@ -277,13 +281,8 @@ export async function turn<T extends Tools | undefined = undefined>(
       const writer = new Writer(messageId, continued?.message, fields, steps, pace, warn);
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // Beginning the reply acts as a lock: of several identical requests, only one succeeds and calls the model.
-      const reply = await chat.reply((signal) => writer.chunks(signal), {
-        if_version,
-        continues: continued?.seq,
-        idle_seconds,
-        estimator,
-        ...batches,
-      });
+      const begin = { if_transcript: storedAt, continues: continued?.seq, idle_seconds, estimator, ...batches };
+      const reply = await unlessChanged(chat.reply((signal) => writer.chunks(signal), begin));
       reply.outcome.then(
         (outcome) => shortcut.remember(stored, outcome, writer.closedId),
         () => {},
@@ -306,29 +305,29 @@ export async function turn<T extends Tools | undefined = undefined>(
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");
       // The reply to replace may have ended just after the sync that would have rewound it.
-      const hasEnded = mayStop && isRefused(error, "nothing_to_answer") && (await chat.get()).version !== belongsTo;
+      const hasEnded = mayStop && isRefused(error, "nothing_to_answer") && (await chat.get()).version !== storedAt;
       if (attempt === ATTEMPTS_MAX || !(isInTheWay || hasEnded || isRefused(error, "conflict"))) throw error;
-      if (isInTheWay) {
-        await checkGeneration(client.http, chat.id, belongsTo!);
-        await chat.stop();
-      }
+      if (isInTheWay) await chat.stop();
     }
   }
 }
 
 /**
- * Applies the settings to the conversation, and returns the result. Applications often create a conversation before its
- * first turn, so settings cannot apply only at creation. Throws `conflict` if it has changed since it was read.
+ * Applies the settings to the conversation. Applications often create a conversation before its first turn, so settings
+ * cannot apply only at creation.
  */
-async function withSettings(client: Fastpaca, settings: Settings, conversation: Conversation): Promise<Conversation> {
-  const { id } = conversation;
-  const missing = Object.fromEntries(missingMetadata(settings, conversation));
+async function applySettings(client: Fastpaca, settings: Settings, conversation: Conversation): Promise<void> {
+  const { id, version } = conversation;
+  const addMissing = async (to: Conversation, if_version?: number) => {
+    const missing = missingMetadata(settings, to);
+    if (missing.length > 0) await client.patchMetadata(id, Object.fromEntries(missing), { if_version });
+  };
+  // The first attempt is conditional, so that a default title does not replace one that was just set. The second is
+  // not, because a busy chat could reject every attempt.
+  await addMissing(conversation, version).catch(async (error) => {
+    if (!isRefused(error, "conflict")) throw error;
+    await addMissing(await client.get(id));
+  });
   const changes = differences(settings, conversation);
-  // Both writes are conditional, so that a title neither replaces a newer one nor reaches a cleared chat.
-  if (Object.keys(missing).length > 0) {
-    const patched = await client.patchMetadata(id, missing, { if_version: conversation.version });
-    conversation = { ...conversation, ...patched };
-  }
-  if (Object.keys(changes).length === 0) return conversation;
-  return client.put(id, { ...changes, if_version: conversation.version });
+  if (Object.keys(changes).length > 0) await client.put(id, changes);
 }

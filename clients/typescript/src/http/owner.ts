@@ -1,10 +1,17 @@
 // Implements the option `owned_by`: metadata that is set on a new conversation, and required of an existing one. With
 // this option, every request passes through `Owner`, so no method or adapter can skip the check.
+//
+// Each request has the version of the check as `since`, so it cannot reach a conversation that has replaced the checked
+// one. If the server responds with `erased`, the owner is checked again, and the request is repeated once.
 
 import { Id, isMissing } from "../data/ids.js";
 import { encode, isEqual } from "../data/json.js";
 import type { Conversation, Metadata, Settings, Synced } from "../types.js";
-import { Http, isRefused, path, Refused } from "./transport.js";
+import { sendingThrough, sinceIn, withSince } from "./fence.js";
+import { Http, isRefused, path, Refused, wasResent } from "./transport.js";
+
+/** Makes a request fail if the conversation exists, since another user may have just created it. */
+const IF_MISSING = { headers: { "if-none-match": "*" } };
 
 export interface OwnerOptions {
   /**
@@ -30,16 +37,14 @@ export interface OwnerOptions {
 
 /** @internal Checks the owner of one conversation before its first request. */
 export class Owner<Client extends { http: Http }> {
-  /**
-   * A proxy of the given client, which checks the owner before its first request. Once the check has passed, it is
-   * repeated only after this proxy has deleted or erased the conversation.
-   */
+  /** A proxy of the given client, which reaches the conversation only if it has the owner's metadata. */
   readonly client: Client;
   private readonly http: Http;
   private readonly path: string;
   /** The response to the request with which a check has created the conversation, if any. */
   creation?: Synced;
-  private isChecked = false;
+  /** The version at which the conversation has passed the check. */
+  private checkedAt?: number;
 
   /**
    * Creates an `Owner` from `owned_by` and `others`, or returns `undefined` if neither option is present. Throws if an
@@ -61,14 +66,15 @@ export class Owner<Client extends { http: Http }> {
 
   private constructor(
     client: Client,
-    id: Id,
+    private readonly id: Id,
     private readonly metadata: Metadata,
   ) {
     this.http = client.http;
     this.path = path(id);
-    const json: Http["json"] = (...request) => this.json(...request);
-    const open: Http["open"] = (...request) => this.check().then(() => this.http.open(...request));
-    this.client = replacing(client, { http: replacing(this.http, { json, open }) });
+    this.client = sendingThrough(client, {
+      json: (...request) => this.json(...request),
+      open: (...request) => this.open(...request),
+    });
   }
 
   /** Adds the owner's metadata to the settings for a new conversation. */
@@ -77,28 +83,27 @@ export class Owner<Client extends { http: Http }> {
   }
 
   /**
-   * Throws `not_owner` unless the conversation has the owner's metadata, or has already passed this check. If the
+   * Returns a version of the conversation at which it had the owner's metadata, or throws `not_owner`. If the
    * conversation does not exist, creates it with the settings in `create`, or throws `not_found` if `create` is
-   * omitted.
+   * omitted. With `since`, it throws `erased` instead, and creates nothing.
    */
-  async check(create?: Settings): Promise<void> {
-    if (this.isChecked) return;
+  async check(create?: Settings, since?: number): Promise<number> {
+    if (this.checkedAt !== undefined) return this.checkedAt;
     const conversation = await this.http
-      .json<Conversation>("GET", this.path)
+      .json<Conversation>("GET", withSince(this.path, this.id, since))
       .catch((error) => (create && isRefused(error, "not_found") ? undefined : Promise.reject(error)));
-    if (conversation === undefined) return this.create({ ...create });
-    this.verify(conversation);
+    return conversation === undefined ? this.create({ ...create }) : this.verify(conversation);
   }
 
   /** Makes the next request check the owner again. */
   forget(): void {
-    this.isChecked = false;
+    this.checkedAt = undefined;
   }
 
-  private verify(conversation: Conversation): void {
+  private verify(conversation: Conversation): number {
     if (!Object.entries(this.metadata).every(([key, value]) => isEqual(value, conversation.metadata[key])))
       throw new Refused(403, "not_owner", `"${conversation.id}" has another owner than \`owned_by\``);
-    this.isChecked = true;
+    return (this.checkedAt = conversation.version);
   }
 
   /**
@@ -106,40 +111,68 @@ export class Owner<Client extends { http: Http }> {
    * another user may create the conversation first. A `PUT` is avoided, because it would recreate a conversation that
    * was just erased.
    */
-  private async create(settings: Settings): Promise<void> {
+  private async create(settings: Settings): Promise<number> {
     const body = { format: "openai-chat", messages: [], create: this.addTo(settings) };
     // Ignore `moved_on`, which means that another writer has stored a message since the check.
     const synced = await this.http
       .json<Synced>("POST", `${this.path}/sync`, body)
       .catch((error) => (isRefused(error, "moved_on") ? undefined : Promise.reject(error)));
     if (synced?.created) {
-      this.isChecked = true;
+      this.checkedAt = synced.version;
       this.creation = synced;
     }
-    await this.check();
+    return this.check();
+  }
+
+  private async open(...[url, ...rest]: Parameters<Http["open"]>): Promise<Response> {
+    const send = async () =>
+      this.http.open(withSince(url, this.id, await this.check(undefined, sinceIn(url))), ...rest);
+    return send().catch((error) => {
+      if (!isRefused(error, "erased")) throw error;
+      this.forget();
+      return send();
+    });
   }
 
   private async json<T>(...request: Parameters<Http["json"]>): Promise<T> {
-    const [method, url, body] = request;
-    const isOwn = url.split("?")[0] === this.path;
-    if (isOwn && method === "GET" && !this.isChecked) {
+    const [method, url] = request;
+    const deletes = method === "DELETE" && this.isOwn(url);
+    try {
+      return await this.send(...request);
+    } catch (error) {
+      if (!isRefused(error, "erased")) throw error;
+      this.forget();
+      if (method === "GET" || !wasResent(error)) return await this.send(...request);
+      // An attempt whose response was lost may have been applied before the erasure. Repeating that write would bring
+      // a cleared message back. If the attempt was the erasure itself, only ask for its number.
+      if (deletes) return await this.http.json(method, url, undefined, IF_MISSING);
+      throw error;
+    } finally {
+      if (deletes) this.forget();
+    }
+  }
+
+  private async send<T>(...[method, url, body, options]: Parameters<Http["json"]>): Promise<T> {
+    if (this.isOwn(url) && method === "GET" && this.checkedAt === undefined) {
       // Verify the owner from this request's response, because `check` would only send the same `GET`.
-      const conversation = await this.http.json<T & Conversation>(...request);
+      const conversation = await this.http.json<T & Conversation>(method, url, body, options);
       this.verify(conversation);
       return conversation;
     }
+    let version: number;
     try {
-      await this.check(Object(body).create);
+      version = await this.check(Object(body).create, sinceIn(url));
     } catch (error) {
-      if (!(isRefused(error, "not_found") && isOwn && method === "PUT")) throw error;
-      // Let a `PUT`, as for a fork, create the missing conversation. `if-none-match` makes the request fail if another
-      // user creates the conversation first.
-      return this.http.json(method, url, body, { headers: { "if-none-match": "*" } });
+      if (!(isRefused(error, "not_found") && this.isOwn(url) && method === "PUT")) throw error;
+      // Let a `PUT`, as for a fork, create the missing conversation.
+      return this.http.json(method, url, body, IF_MISSING);
     }
-    const response = await this.http.json<T>(...request);
-    // Check the owner again after a `DELETE`, because another user may reuse an erased conversation's ID.
-    if (isOwn && method === "DELETE") this.forget();
-    return response;
+    return this.http.json(method, withSince(url, this.id, version), body, options);
+  }
+
+  /** Whether the URL is that of the conversation itself, and not of a route below it. */
+  private isOwn(url: string): boolean {
+    return url.split("?")[0] === this.path;
   }
 }
 
@@ -180,9 +213,4 @@ function isEmpty(value: unknown): boolean {
   const isCollection = Array.isArray(value) || (typeof value === "object" && value !== null && isMissing(value));
   if (!isCollection) return value === "" || (isMissing(value) && typeof value !== "boolean");
   return Object.values(value).length === 0 || Object.values(value).some(isEmpty);
-}
-
-/** Returns a proxy of `target` in which `members` are overridden. The proxy shares all state with `target`. */
-function replacing<T extends Members, Members extends object>(target: T, members: Members): T {
-  return new Proxy(target, { get: (_, name) => members[name as keyof Members] ?? target[name as keyof T] });
 }

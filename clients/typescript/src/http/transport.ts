@@ -1,5 +1,5 @@
 // Sends HTTP requests, with credentials, timeouts, retries and failover. Every request of this package is safe to send
-// twice, unless it has the option `atMostOnce`.
+// twice.
 
 import { conversationId, Id } from "../data/ids.js";
 import { encode, parsed } from "../data/json.js";
@@ -29,6 +29,9 @@ const CHARACTERS_PER_MS = 1_000;
 const URGENT_PAUSE_MAX_MS = 1_000;
 /** The parameters that this package adds automatically. No warning is logged if an older server ignores them. */
 const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
+/** The preconditions that keep late writes out of a conversation. A server that is older than this package ignores them. */
+const FENCES = /\b(since|if_transcript)\b/;
+const UNFENCED = "the server is too old to keep late writes out of a cleared or changed chat. Upgrade the server.";
 
 /** Limits a request's retries by time, instead of by the default number of attempts. */
 export interface RetryBudget {
@@ -147,14 +150,11 @@ export class Http {
       headers: given,
       signal,
       waitMs = 0,
-      atMostOnce = false,
     }: {
       patience?: RetryBudget;
       headers?: object;
       signal?: AbortSignal | null;
       waitMs?: number;
-      /** Prevents a retry after a failed attempt that the server may have applied, or may still apply. */
-      atMostOnce?: boolean;
     } = {},
   ): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
@@ -182,7 +182,6 @@ export class Http {
         if (!this.mayRetry(error)) throw error;
         const pauseMs = this.failOver(node, ++failures, error);
         mayBeApplied ||= !isUnapplied(error);
-        if (mayBeApplied && atMostOnce) throw error;
         if (deadline ? Date.now() > deadline : failures === this.attemptsMax) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
       } finally {
@@ -222,9 +221,10 @@ export class Http {
       throw error;
     });
     this.history = response.headers.get("fastpaca-history") ?? this.history;
-    const ignored = response.headers.get("fastpaca-ignored");
-    if (ignored?.split(",").some((name) => !OPTIONAL.includes(name.trim())))
-      this.warnOnce(`the server ignored these unknown names: ${ignored}`);
+    const ignored = response.headers.get("fastpaca-ignored") ?? "";
+    if (FENCES.test(ignored)) this.warnOnce(UNFENCED);
+    const unknown = ignored.split(/,\s*/).filter((name) => name && !OPTIONAL.includes(name) && !FENCES.test(name));
+    if (unknown.length > 0) this.warnOnce(`the server ignored these unknown names: ${unknown.join(", ")}`);
     if (response.ok || (response.status === 304 && "if-none-match" in headers)) return response;
 
     const rejection = await readRejection(url, response);

@@ -50,7 +50,7 @@ const { fetch: send } = globalThis;
 let isDown = false;
 let duringCall = (): unknown => undefined;
 globalThis.fetch = async (target, init) => {
-  if (isDown && /\/(sync|events)$/.test(String(target))) throw new TypeError("fetch failed");
+  if (isDown && /\/(sync|events)(\?|$)/.test(String(target))) throw new TypeError("fetch failed");
   if (String(target).endsWith("/responses")) await duringCall();
   const status = String(target).endsWith("/responses") ? failures.shift() : undefined;
   if (status === undefined) return send(target, init);
