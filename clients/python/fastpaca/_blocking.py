@@ -12,7 +12,7 @@ from ._data.ids import Id
 from ._endpoints import Client
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
-from ._types import AnthropicRequest, ChatRequest, ConversationOptions, Format, RequestOptions, ResponsesRequest
+from ._types import AnthropicRequest, ChatRequest, Format, HandleOptions, RequestOptions, ResponsesRequest
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -193,7 +193,7 @@ class Fastpaca(Client):
         id: Id,
         format: Literal["openai-chat"],
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> Conversation[ChatRequest]: ...
     @overload
     def conversation(
@@ -201,7 +201,7 @@ class Fastpaca(Client):
         id: Id,
         format: Literal["anthropic"],
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> Conversation[AnthropicRequest]: ...
     @overload
     def conversation(
@@ -209,7 +209,7 @@ class Fastpaca(Client):
         id: Id,
         format: Literal["openai-responses"],
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> Conversation[ResponsesRequest]: ...
     @overload
     def conversation(
@@ -217,14 +217,14 @@ class Fastpaca(Client):
         id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> Conversation[Any]: ...
     def conversation(
         self,
         id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> Conversation[Any]:
         """Returns a handle for one conversation, without sending a request.
 

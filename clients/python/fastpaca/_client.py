@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 from ._conversation import AsyncConversation, Summarise
 from ._data.ids import Id
 from ._endpoints import Endpoints
-from ._types import AnthropicRequest, ChatRequest, ConversationOptions, Format, ResponsesRequest
+from ._types import AnthropicRequest, ChatRequest, Format, HandleOptions, ResponsesRequest
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -22,7 +22,7 @@ class AsyncFastpaca(Endpoints):
         id: Id,
         format: Literal["openai-chat"],
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> AsyncConversation[ChatRequest]: ...
     @overload
     def conversation(
@@ -30,7 +30,7 @@ class AsyncFastpaca(Endpoints):
         id: Id,
         format: Literal["anthropic"],
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> AsyncConversation[AnthropicRequest]: ...
     @overload
     def conversation(
@@ -38,7 +38,7 @@ class AsyncFastpaca(Endpoints):
         id: Id,
         format: Literal["openai-responses"],
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> AsyncConversation[ResponsesRequest]: ...
     @overload
     def conversation(
@@ -46,14 +46,14 @@ class AsyncFastpaca(Endpoints):
         id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> AsyncConversation[Any]: ...
     def conversation(
         self,
         id: Id,
         format: Format | None = None,
         summarise: Summarise | None = None,
-        **options: Unpack[ConversationOptions],
+        **options: Unpack[HandleOptions],
     ) -> AsyncConversation[Any]:
         """Returns a handle for one conversation, without sending a request.
 

@@ -331,6 +331,8 @@ class Endpoints(Client):
         event: Any,
         idempotency_key: str | None = None,
         if_version: int | None = None,
+        *,
+        if_transcript: int | None = None,
         **options: Unpack[BatchOptions],
     ) -> Appended:
         """Appends messages, atomically and exactly once. Unlike a handle, it needs `create` for a new conversation.
@@ -342,9 +344,12 @@ class Endpoints(Client):
                 random key, which covers the client's own retries.
             if_version: Appends only if the conversation is still at this version, and otherwise raises `Refused` with
                 the code `conflict`. By default, the version is not checked.
+            if_transcript: Like `if_version`, but allows notes, summaries and changes of metadata since that version.
+                Raises `Refused` with the code `moved_on`. By default, the transcript is not checked.
         """
         event = annotated(event, options.pop("pin", False), options.pop("usage", None))
-        body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), if_version=if_version, **options)
+        body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), **options)
+        body |= present(if_version=if_version, if_transcript=if_transcript)
         body["events" if isinstance(event, list) else "event"] = event
         return cast(Appended, await self._write(conversation, "events", body))
 

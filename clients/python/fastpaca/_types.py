@@ -172,12 +172,26 @@ class ConversationOptions(ChatOptions, OwnerOption, total=False):
     have no such line."""
 
 
+class HandleOptions(ConversationOptions, total=False):
+    since: int | None
+    """The conversation's `version` when your job read it. If the conversation was cleared, erased or has expired since,
+    each request of this handle raises `Refused` with the code `erased`, and changes nothing. Unlike `if_version`, it
+    allows any other change. By default, the handle uses whichever conversation has the ID."""
+
+
 class VersionCondition(TypedDict, total=False):
     if_version: int | None
     """Proceeds only if the conversation is still at this version, and otherwise raises `Refused` with the code
     `conflict`. By default, the version is not checked. An append or a sync that has nothing new to store succeeds at
     any version. `complete` and `reply` check the version at their start, not when they store the model's response. Do
     not pass it to `create`, since a missing conversation has no version."""
+
+
+class TranscriptCondition(VersionCondition, total=False):
+    if_transcript: int | None
+    """Proceeds only if no message was appended, rewound, removed or redacted since this version, and no turn was
+    stopped. Otherwise raises `Refused` with the code `moved_on`, or `erased` after a clear. Unlike `if_version`, it
+    allows notes, summaries and changes of metadata. By default, the transcript is not checked."""
 
 
 class PutOptions(Settings, VersionCondition, total=False):
@@ -245,7 +259,7 @@ class BatchOptions(EventOptions, total=False):
     a user message alone. By default, no usage is added to the messages."""
 
 
-class Conditions(VersionCondition, total=False):
+class Conditions(TranscriptCondition, total=False):
     idempotency_key: str | None
     """Identifies this write, so that repeating it changes nothing. If your job can run again after a crash, derive the
     key from the job's ID, with a different key for each write. Defaults to a random key, which covers the client's own
@@ -305,7 +319,7 @@ class RewindOptions(Conditions, total=False):
     `"stop"` stops the reply first. A rewind cannot use `"proceed"`."""
 
 
-class SwitchOptions(VersionCondition, total=False):
+class SwitchOptions(TranscriptCondition, total=False):
     if_replying: Literal["reject", "stop"] | None
     """What to do while a reply is streaming. `"reject"`, the default, raises `Refused` with the code `replying`, and
     `"stop"` stops the reply first."""
@@ -321,7 +335,7 @@ class EditOptions(Conditions, EstimatorOption, total=False):
     """The provider format that the new message is in. Defaults to the handle's format."""
 
 
-class ReplyOptions(VersionCondition, EstimatorOption, total=False):
+class ReplyOptions(TranscriptCondition, EstimatorOption, total=False):
     metadata: Mapping[str, Any] | None
     """Your own metadata to store on the assistant message that the server assembles from the stream. By default, none
     is added. An adapter adds the metadata to the model's last response, but not to earlier responses whose tools
@@ -778,7 +792,7 @@ class OptionalOutcomeKeys(TypedDict, total=False):
 
     due_version: int
     """The conversation's version, present only if queued messages have joined the transcript and need a reply. Pass it
-    as the `if_version` of the next reply, so that only one worker replies to those messages."""
+    as the `if_transcript` of the next reply, so that only one worker replies to those messages."""
 
 
 class Outcome(OptionalOutcomeKeys):

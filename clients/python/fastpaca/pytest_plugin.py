@@ -75,7 +75,9 @@ class ReusingHttp(Http):
             return await super().exchange(method, path, body, query, *more, **options)
         except Refused as rejection:
             create = body.get("create") if isinstance(body, dict) else None
-            if rejection.code != "erased" or id in self._erased or create is None:
+            # Without `retry_after_ms`, the cause is a `since`, which no new conversation would satisfy.
+            is_recently_erased = rejection.code == "erased" and "retry_after_ms" in rejection.body
+            if not is_recently_erased or id in self._erased or create is None:
                 raise
         await self.json("PUT", conversation, create)
         return await super().exchange(method, path, body, query, *more, **options)

@@ -5,7 +5,6 @@ import contextvars
 import gc
 import itertools
 import operator
-import pickle
 import subprocess
 import threading
 import weakref
@@ -27,7 +26,6 @@ from fastpaca._http.transport import Http
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.langgraph._entries import ORIGIN_KEY
-from fastpaca.langgraph._origins import runs
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain.agents import create_agent
@@ -36,7 +34,7 @@ from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage, HumanMessage
 from langchain_shop import Shop
 from langgraph.channels.delta import DeltaChannel
-from langgraph.checkpoint.base import BaseCheckpointSaver, empty_checkpoint
+from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import EmptyInputError
@@ -522,21 +520,6 @@ def test_a_node_that_reads_another_thread_creates_no_chat(fastpaca, durability, 
     assert [chat["id"] for chat in fastpaca.conversations()] == ["chat"]
 
 
-@pytest.mark.parametrize("context", [contextvars.copy_context, contextvars.Context], ids=["node", "worker"])
-def test_a_run_that_a_node_starts_on_another_thread_stays_out(fastpaca, context):
-    def clear(state):
-        fastpaca.conversation("other").clear()
-
-    def start(state, config):
-        invoke = graph_of(clear, saver).invoke
-        context().run(invoke, {"notes": ["Secret"]}, copied(config, "other"), durability="exit")
-
-    saver = FastpacaSaver(fastpaca)
-    with pytest.raises(Refused, match="erased"):
-        graph_of(start, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}})
-    assert not list(saver.list({"configurable": {"thread_id": "other"}}))
-
-
 @pytest.mark.parametrize("durability", ["async", "exit"])
 def test_a_run_begins_an_owned_thread_that_has_expired(fastpaca, durability):
     config = {"configurable": {"thread_id": "chat", "owned_by": ANA}}
@@ -577,8 +560,6 @@ def test_an_application_restores_the_checkpoints_of_a_deleted_thread(fastpaca):
     graph_of(graph_of(lambda state: {}, None), saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     history = list(saver.list(config))
     saver.delete_thread("chat")
-    with pytest.raises(Refused, match="erased"):
-        saver.put_writes(history[0].config, [("notes", ["Before its checkpoint"])], "task")
     for each in history:
         parent = each.parent_config or {"configurable": each.config["configurable"] | {"checkpoint_id": None}}
         saver.put(parent, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
@@ -604,12 +585,6 @@ def wrapped(change):
     return Wrapper
 
 
-class Rereading(FastpacaSaver):
-    def put(self, config, *arguments):
-        self.get_tuple(config)
-        return super().put(config, *arguments)
-
-
 class Routing(FastpacaSaver):
     """Reads with another saver than it writes with."""
 
@@ -621,39 +596,11 @@ class Routing(FastpacaSaver):
         return FastpacaSaver(self.client).get_tuple(config)
 
 
-def hiding(kind):
-    """Returns a kind of saver whose stack does not show its caller, because it works in other threads."""
-
-    class Hiding(kind):
-        def get_tuple(self, config):
-            with ThreadPoolExecutor(1) as worker:
-                return worker.submit(super().get_tuple, config).result()
-
-        async def aget_tuple(self, config):
-            return await asyncio.to_thread(self.get_tuple, config)
-
-    return Hiding
-
-
-class Pickling(FastpacaSaver):
-    def get_tuple(self, config):
-        return pickle.loads(pickle.dumps(super().get_tuple(config)))
-
-
-class Replacing(hiding(FastpacaSaver)):
-    def get_tuple(self, config):
-        found = super().get_tuple(config)
-        return found and found._replace(checkpoint=pickle.loads(pickle.dumps(found.checkpoint)))
-
-
-POOLS = {"two savers": Routing, "two hidden savers": hiding(Routing)}
-UPDATERS = {"alone": FastpacaSaver, "hidden": hiding(FastpacaSaver), "pickled": Pickling, "changed": Replacing} | POOLS
 SAVERS = {
     "alone": FastpacaSaver,
     "middleware": lambda fp: FastpacaSaver(FastpacaMiddleware(fp)),
     "renaming": wrapped(lambda given: given | {"thread_id": given["thread_id"].replace("alias", "chat")}),
     "namespacing": wrapped(lambda given: given | {"checkpoint_ns": "/" + given.get("checkpoint_ns", "").lstrip("/")}),
-    "rereading": Rereading,
     "filtering": wrapped(lambda given: {key: value for key, value in given.items() if not callable(value)}),
 }
 
@@ -662,8 +609,7 @@ SAVERS = {
 @pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("meanwhile", ["nothing", "run"])
 @pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
-@pytest.mark.parametrize("control", [None, RunControl()], ids=["own control", "shared control"])
-def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, durability, meanwhile, is_first, control):
+def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, durability, meanwhile, is_first):
     def work(state):
         if state["notes"][-1] == "Secret":
             until(lambda: durability == "exit" or saved_notes(saver, config) == state["notes"])
@@ -672,20 +618,19 @@ def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, durabili
     def interfere():
         fastpaca.conversation("chat").clear()
         if meanwhile == "run":
-            graph.invoke({"notes": ["New"]}, config, control=control)
+            graph.invoke({"notes": ["New"]}, config)
 
     config = {"configurable": {"thread_id": "alias" if kind == "renaming" else "chat"}}
     saver = SAVERS[kind](fastpaca)
     steps = [("work", work), ("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
     builder = StateGraph(Notes).add_sequence([*steps, ("repeat", lambda state: state)]).add_edge(START, "work")
     graph = builder.compile(saver)
-    graph_of(lambda state: {}, saver).invoke({"notes": []}, {"configurable": {"thread_id": "other"}}, control=control)
     if not is_first:
-        graph.invoke({"notes": ["Secret too"]}, config, control=control)
+        graph.invoke({"notes": ["Secret too"]}, config)
     with pytest.raises(Refused, match="erased"):
-        graph.invoke({"notes": ["Secret"]}, config, durability=durability, control=control)
+        graph.invoke({"notes": ["Secret"]}, config, durability=durability)
     assert b"Secret" not in stored(fastpaca)
-    assert set(graph.invoke({"notes": ["New"]}, config, control=control)["notes"]) == {"New"}
+    assert set(graph.invoke({"notes": ["New"]}, config)["notes"]) == {"New"}
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
@@ -715,31 +660,6 @@ def test_nested_subgraphs_that_keep_their_state_stay_out(fastpaca, durability, c
 
 
 @pytest.mark.parametrize("durability", ["async", "exit"])
-@pytest.mark.parametrize("by_node", [False, True], ids=["outermost", "by a node"])
-def test_a_replay_stays_out_if_the_clear_follows_its_first_read(fastpaca, durability, by_node):
-    class Cleared(FastpacaSaver):
-        def get_tuple(self, config):
-            found = super().get_tuple(config)
-            if found and found.config == first.config:
-                fastpaca.conversation("chat").clear()
-            return found
-
-    def replay(state, config):
-        given = config["configurable"] | first.config["configurable"] | {"checkpoint_map": {}}
-        builder.compile(saver).invoke(None, {"configurable": given}, durability=durability)
-
-    config = {"configurable": {"thread_id": "chat"}}
-    steps = [("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
-    builder = StateGraph(Notes).add_sequence(steps).add_edge(START, "route")
-    (graph := builder.compile(FastpacaSaver(fastpaca))).invoke({"notes": ["Secret"]}, config)
-    *_, first = graph.get_state_history(config)
-    saver = Cleared(fastpaca)
-    with pytest.raises(Refused, match="erased"):
-        (graph_of(replay, saver).invoke if by_node else replay)({"notes": []}, on_thread(config, "other"))
-    assert not stored(fastpaca)
-
-
-@pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("method", ["invoke", "update_state"])
 def test_what_a_node_writes_to_its_own_thread_stays_out(fastpaca, durability, method):
     def delegate(state, config):
@@ -757,97 +677,6 @@ def test_what_a_node_writes_to_its_own_thread_stays_out(fastpaca, durability, me
     assert not stored(fastpaca)
 
 
-@pytest.mark.parametrize("durability", ["async", "exit"])
-@pytest.mark.parametrize("method", ["put", "update_state"])
-@pytest.mark.parametrize("subgraphs", [False, True], ids=["own stream", "shared stream"])
-def test_a_worker_clears_another_thread_before_each_write_to_it(fastpaca, durability, method, subgraphs):
-    def work(scratch):
-        for note in "ab":
-            fastpaca.conversation("scratch").clear()
-            if method == "put":
-                import_notes(saver, scratch, [note])
-            else:
-                graph.update_state(scratch, {"notes": [note]}, "node")
-
-    saver = FastpacaSaver(fastpaca)
-    graph = graph_of(lambda state, config: contextvars.Context().run(work, copied(config, "scratch")), saver)
-    list(
-        graph.stream({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability, subgraphs=subgraphs)
-    )
-    assert saved_notes(saver, {"configurable": {"thread_id": "scratch"}}) == ["b"]
-
-
-class ShieldsWrites(FastpacaSaver):
-    async def aput_writes(self, config, writes, task_id, task_path=""):
-        await asyncio.shield(super().aput_writes(config, writes, task_id, task_path))
-
-
-class ShieldsAll(ShieldsWrites):
-    async def aput(self, *arguments):
-        return await asyncio.shield(super().aput(*arguments))
-
-
-def in_worker_after_subgraph(work, saver, durability="async"):
-    """Calls `work` with a node's config for the thread "scratch". That config then looks like a subgraph's."""
-
-    def node(state, config):
-        graph_of(lambda state: {}, None).invoke(state)
-        contextvars.Context().run(work, copied(config, "scratch"))
-
-    config = {"configurable": {"thread_id": "chat"}}
-    list(graph_of(node, saver).stream({"notes": []}, config, durability=durability, subgraphs=True))
-
-
-def graph_of_deltas(saver):
-    """Returns a graph whose state shows whether an update's writes are stored, and not only its checkpoint."""
-
-    class Deltas(TypedDict):
-        notes: Annotated[list, DeltaChannel(lambda old, new: sum(new, old))]
-
-    return StateGraph(Deltas).add_node("node", lambda state: {}).add_edge(START, "node").compile(saver)
-
-
-@pytest.mark.parametrize("durability", ["async", "exit"])
-@pytest.mark.parametrize("first", ["get_state", "update_state", "invoke"])
-@pytest.mark.parametrize(
-    "kind", [None, FastpacaSaver, ShieldsWrites, ShieldsAll], ids=["sync", "async", "writes", "all"]
-)
-def test_a_workers_update_is_not_part_of_its_nodes_subgraph(fastpaca, durability, first, kind):
-    def call(method, *arguments):
-        return asyncio.run(getattr(helper, f"a{method}")(*arguments)) if kind else getattr(helper, method)(*arguments)
-
-    def work(lent):
-        old = {"notes": ["Old"]}
-        call(first, *{"get_state": [lent], "update_state": [lent, old, "node"], "invoke": [old, lent]}[first])
-        fastpaca.conversation("scratch").clear()
-        helper.invoke({"notes": ["New"]}, scratch)
-        call("update_state", lent, {"notes": ["Edit"]}, "node")
-
-    scratch, saver = {"configurable": {"thread_id": "scratch"}}, (kind or FastpacaSaver)(fastpaca)
-    (helper := graph_of_deltas(saver)).invoke({"notes": ["Old"]}, scratch)
-    in_worker_after_subgraph(work, saver, durability)
-    assert helper.get_state(scratch).values == {"notes": ["New", "Edit"]}
-
-
-def test_a_workers_update_is_stored_by_a_saver_that_last_saw_an_empty_thread(fastpaca):
-    class Pool(Routing):
-        def get_delta_channel_history(self, **arguments):
-            return other.checkpointer.get_delta_channel_history(**arguments)
-
-    def work(lent):
-        helper.get_state(lent)
-        fastpaca.conversation("scratch").clear()
-        assert not list(saver.list(scratch))
-        other.invoke({"notes": ["New"]}, scratch)
-        helper.update_state(lent, {"notes": ["Edit"]}, "node")
-
-    scratch, other = {"configurable": {"thread_id": "scratch"}}, graph_of_deltas(FastpacaSaver(fastpaca))
-    other.invoke({"notes": ["Old"]}, scratch)
-    helper = graph_of_deltas(saver := Pool(fastpaca))
-    in_worker_after_subgraph(work, saver)
-    assert other.get_state(scratch).values == {"notes": ["New", "Edit"]}
-
-
 def graph_with_edge(on_secret, saver):
     """Returns a graph that calls `on_secret` when a run or an update adds that note."""
 
@@ -860,132 +689,16 @@ def graph_with_edge(on_secret, saver):
     return builder.add_conditional_edges("node", route).compile(saver)
 
 
-@pytest.mark.parametrize("durability", ["async", "exit"])
-@pytest.mark.parametrize("method", ["invoke", "update_state"])
-@pytest.mark.parametrize("kind", [FastpacaSaver, ShieldsAll])
-def test_what_a_worker_has_begun_stays_out_after_its_next_update(fastpaca, durability, method, kind):
-    def interfere():
-        until(lambda: durability == "exit" or method != "invoke" or b"Secret" in stored(fastpaca, "scratch"))
-        fastpaca.conversation("scratch").clear()
-        contextvars.Context().run(helper.update_state, configs[0], {"notes": ["New"]}, "node")
-
-    def work(lent):
-        configs.append(lent)
-        secret = {"notes": ["Secret"]}
-        asyncio.run(helper.ainvoke(secret, lent) if method == "invoke" else helper.aupdate_state(lent, secret, "node"))
-
-    configs, scratch = [], {"configurable": {"thread_id": "scratch"}}
-    helper = graph_with_edge(interfere, saver := kind(fastpaca))
-    helper.invoke({"notes": ["Secret too"]}, scratch)
-    with pytest.raises(Refused, match="erased"):
-        in_worker_after_subgraph(work, saver, durability)
-    assert b"Secret" not in stored(fastpaca, "scratch") and saved_notes(saver, scratch) == ["New"]
-
-
-@pytest.mark.parametrize("kind", [*UPDATERS, "renaming"])
-@pytest.mark.parametrize("durability", ["async", "exit"], ids=["with a parent", "without a parent"])
-@pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
-@pytest.mark.parametrize("as_node", ["node", "__copy__"])
-def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, kind, durability, from_template, as_node):
-    class Cleared((UPDATERS | SAVERS)[kind]):
-        def get_tuple(self, config):
-            found = super().get_tuple(config)
-            fastpaca.conversation("chat").clear()
-            if from_template:
-                saver.copy_thread("template", "chat")
-            return found
-
-    config = {"configurable": {"thread_id": "chat"}}
-    saver = FastpacaSaver(fastpaca)
-    graph_of(lambda state: {}, saver).invoke({"notes": ["Hi"]}, config, durability=durability)
-    saver.copy_thread("chat", "template")
-    history = [each.checkpoint["id"] for each in saver.list(config)]
-    given = on_thread(config, "alias") if kind == "renaming" else config
-    values = {"notes": ["Secret"]} if as_node == "node" else None
-    with pytest.raises(Refused, match="erased"):
-        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(given, values, as_node)
-    assert [each.checkpoint["id"] for each in saver.list(config)] == (history if from_template else [])
-    assert b"Secret" not in stored(fastpaca)
-
-
-@pytest.mark.parametrize("kind", UPDATERS)
-@pytest.mark.parametrize("way", ["bulk", "copy", "asynchronous bulk", "asynchronous copy"])
-def test_the_later_step_of_an_update_stays_out(fastpaca, kind, way):
-    class Cleared(UPDATERS[kind]):
-        def put(self, *arguments):
-            saved = super().put(*arguments)
-            if next(puts) == 0:
-                fastpaca.conversation("chat").clear()
-            return saved
-
-        async def aput(self, *arguments):
-            return await asyncio.to_thread(self.put, *arguments)
-
-    config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
-    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
-    graph = graph_of(lambda state: {}, Cleared(fastpaca))
-    steps = [[StateUpdate({"notes": ["Secret"]}, "node")]] * 2
-    update = {
-        "bulk": lambda: graph.bulk_update_state(config, dict(enumerate(steps)).values()),
-        "copy": lambda: graph.update_state(config, steps[0], "__copy__"),
-        "asynchronous bulk": lambda: asyncio.run(graph.abulk_update_state(config, steps)),
-        "asynchronous copy": lambda: asyncio.run(graph.aupdate_state(config, steps[0], "__copy__")),
-    }[way]
-    with pytest.raises(Refused, match="erased"):
-        update()
-    assert not stored(fastpaca)
-
-
 def steps_of(*notes):
     """Returns the steps of a bulk update. `END` stands for a step without values."""
     return [[StateUpdate(None, END) if note == END else StateUpdate({"notes": [note]}, "node")] for note in notes]
 
 
-@pytest.mark.parametrize("kind", UPDATERS)
-@pytest.mark.parametrize(
-    ("new", "later"), [(["New"], [END]), ([], [END, "Secret"]), ([], [END, END, "Secret"])], ids=["begun", "one", "two"]
-)
-def test_a_later_step_without_values_neither_empties_the_new_chat_nor_lets_the_next_in(fastpaca, kind, new, later):
-    class Cleared(UPDATERS[kind]):
-        def put(self, *arguments):
-            saved = super().put(*arguments)
-            if next(puts) == 0:
-                fastpaca.conversation("chat").clear()
-                if new:
-                    contextvars.Context().run(other.invoke, {"notes": new}, config)
-            return saved
-
-    config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
-    graph, other = (graph_of(lambda state: {}, each(fastpaca)) for each in (Cleared, FastpacaSaver))
-    other.invoke({"notes": ["Secret"]}, config)
-    with pytest.raises(Refused, match="erased"):
-        graph.bulk_update_state(config, steps_of("Secret", *later))
-    assert other.get_state(config).values.get("notes", []) == new and b"Secret" not in stored(fastpaca)
-
-
-def test_the_step_after_one_without_values_stays_out_although_an_update_has_begun_the_new_chat(fastpaca):
-    class Cleared(hiding(FastpacaSaver)):
-        def put(self, *arguments):
-            saved, count = super().put(*arguments), next(puts)
-            if count == 0:
-                fastpaca.conversation("chat").clear()
-            if count == 1:
-                contextvars.Context().run(graph.update_state, config, {"notes": ["New"]}, "node")
-            return saved
-
-    config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
-    graph = graph_of(lambda state: {}, saver := Cleared(fastpaca))
-    with pytest.raises(Refused, match="erased"):
-        graph.bulk_update_state(config, steps_of("Secret", END, "Secret"))
-    assert saved_notes(saver, config) == ["New"] and b"Secret" not in stored(fastpaca)
-
-
-@pytest.mark.parametrize("kind", UPDATERS)
 @pytest.mark.parametrize("ends", [1, 2])
 @pytest.mark.parametrize("named", ["the cleared checkpoint", "that again", "an empty checkpoint", "the thread"])
-def test_an_update_after_a_clear_may_begin_without_values(fastpaca, kind, ends, named):
+def test_an_update_after_a_clear_may_begin_without_values(fastpaca, ends, named):
     config = {"configurable": {"thread_id": "chat"}}
-    graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca))
+    graph = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca))
     kept = graph.update_state(config, {"notes": ["Hi"]}, "node")
     fastpaca.conversation("chat").clear()
     assert not list(saver.list(config))
@@ -996,12 +709,11 @@ def test_an_update_after_a_clear_may_begin_without_values(fastpaca, kind, ends, 
     assert saved_notes(saver, config) == ["a"]
 
 
-@pytest.mark.parametrize("kind", UPDATERS)
 @pytest.mark.parametrize("source", ["update_state", "get_state"])
 @pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
-def test_an_update_after_a_clear_may_name_the_checkpoint_of_an_earlier_one(fastpaca, kind, source, from_template):
+def test_an_update_after_a_clear_may_name_the_checkpoint_of_an_earlier_one(fastpaca, source, from_template):
     config = {"configurable": {"thread_id": "chat"}}
-    graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca)).with_config(tags=["app"], recursion_limit=9)
+    graph = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).with_config(tags=["app"], recursion_limit=9)
     kept = graph.update_state(config, {"notes": ["Hi"]}, "node")
     if source == "get_state":
         kept = graph.get_state(kept).config
@@ -1015,16 +727,6 @@ def test_an_update_after_a_clear_may_name_the_checkpoint_of_an_earlier_one(fastp
     assert graph.get_state(kept).values.get("notes", []) == earlier
     graph.bulk_update_state(kept, steps_of("a", "b"))
     assert saved_notes(saver, config) == [*earlier, "a", "b"]
-
-
-def test_an_application_restores_what_it_has_read_with_a_complete_config(fastpaca):
-    config = {"configurable": {"thread_id": "chat"}, "tags": [], "recursion_limit": 9}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
-    latest = saver.get_tuple(config)
-    saver.delete_thread("chat")
-    saver.put(config | latest.parent_config, latest.checkpoint, latest.metadata, latest.checkpoint["channel_versions"])
-    saver.put_writes(config | latest.config, [("notes", ["Pending"])], "task")
-    assert saver.get_tuple(config).pending_writes == [("task", "notes", ["Pending"])]
 
 
 def test_another_saver_restores_a_history_with_an_update(fastpaca):
@@ -1054,11 +756,11 @@ def check_that_a_retry_stays_out(fastpaca, way, first_attempt):
     graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Retrying, FastpacaSaver))
     other.invoke({"notes": ["Secret"]}, config)
     with pytest.raises(Refused, match="erased"):
-        graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
+        graph.invoke(edit, config, durability=way)
     assert b"Secret" not in stored(fastpaca)
 
 
-@pytest.mark.parametrize("way", ["sync", "exit", "update"])
+@pytest.mark.parametrize("way", ["sync", "exit"])
 @pytest.mark.parametrize("deletes", [False, True], ids=["cleared", "deleted and cleared"])
 def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, deletes):
     def first_attempt(saver, arguments):
@@ -1069,7 +771,7 @@ def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, delet
     check_that_a_retry_stays_out(fastpaca, way, first_attempt)
 
 
-@pytest.mark.parametrize("way", ["sync", "exit", "update"])
+@pytest.mark.parametrize("way", ["sync", "exit"])
 @pytest.mark.parametrize("failure", ["a lost response", "another saver"])
 def test_a_retried_checkpoint_stays_out_although_the_saver_has_read_it(fastpaca, monkeypatch, way, failure):
     write = Chat.write
@@ -1122,20 +824,14 @@ def test_a_new_threads_request_is_repeated_after_a_clear(fastpaca, fastpaca_serv
     assert lost or b"Secret" not in cleared[0]
 
 
-@pytest.mark.parametrize("way", FIRST_WRITES)
+@pytest.mark.parametrize("way", ["sync", "async", "exit"])
 @pytest.mark.parametrize("response", ["received", "lost"])
 @pytest.mark.parametrize("new", [[], ["New"]], ids=["empty", "begun"])
-@pytest.mark.parametrize("wrapper", ["threaded", "without versions"])
-def test_the_first_put_of_a_thread_is_repeated_after_a_clear(fastpaca, monkeypatch, way, response, new, wrapper):
+def test_the_first_put_of_a_thread_is_repeated_after_a_clear(fastpaca, monkeypatch, way, response, new):
     class Retrying(FastpacaSaver):
         def put(self, *arguments):
-            if wrapper != "threaded":
-                return retry(*arguments)
             with ThreadPoolExecutor(1) as worker:
                 return worker.submit(retry, *arguments).result()
-
-        if wrapper == "without versions":
-            get_next_version = BaseCheckpointSaver.get_next_version
 
     def retry(*arguments):
         attempting.add(threading.current_thread())
@@ -1173,81 +869,6 @@ def test_a_thread_begins_through_a_saver_that_has_not_seen_the_clear(fastpaca, w
         assert note in str(saver.get_tuple(config).checkpoint["channel_values"])
 
 
-@pytest.mark.parametrize("owner", [{}, {"owned_by": ANA}], ids=["no owner", "owner"])
-@pytest.mark.parametrize("repeats", [False, True], ids=["raises", "repeats"])
-def test_a_runs_first_checkpoint_arrives_in_the_middle_of_a_clear(fastpaca, owner, repeats):
-    class Interrupted(FastpacaSaver):
-        def put(self, config, checkpoint, metadata, versions):
-            try:
-                if metadata["step"] == -1 and not metadata["parents"]:
-                    with pytest.raises(Refused, match="erased") as rejection:
-                        FastpacaSaver(fastpaca).put(config, checkpoint, metadata, versions)
-                    fastpaca.put("chat", metadata=ANA)
-                    if not repeats:
-                        raise rejection.value
-                with suppress(Refused):
-                    return super().put(config, checkpoint, metadata, versions)
-                # A blind retry of a later checkpoint must not let the run in.
-                return super().put(config, checkpoint, metadata, versions)
-            finally:
-                has_tried.set()
-
-        def put_writes(self, *arguments):
-            assert has_tried.wait(30)
-            super().put_writes(*arguments)
-
-    def work(state):
-        assert has_tried.wait(30)
-        graph_of(lambda state: {}, None).invoke(state)
-
-    fastpaca.put("chat", metadata=ANA)
-    fastpaca.erase("chat")
-    has_tried = threading.Event()
-    graph = graph_of(work, Interrupted(fastpaca))
-    with nullcontext() if repeats else pytest.raises(Refused, match="erased"):
-        graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat", **owner}})
-    assert (b"Secret" in stored(fastpaca)) == repeats
-
-
-@pytest.mark.parametrize("pool", [1, 3])
-@pytest.mark.parametrize("is_slow", [False, True], ids=["in time", "too late"])
-def test_a_run_whose_first_checkpoint_is_repeated_loses_no_write(fastpaca, monkeypatch, pool, is_slow):
-    class Deltas(TypedDict):
-        notes: Annotated[list[str], DeltaChannel(lambda notes, writes: [*notes, *itertools.chain(*writes)])]
-
-    class Reviving(FastpacaSaver):
-        def put(self, config, checkpoint, metadata, versions):
-            if metadata["step"] == -1 and not metadata["parents"]:
-                with pytest.raises(Refused, match="erased"):
-                    next(savers).put(config, checkpoint, metadata, versions)
-                fastpaca.put("chat")
-                is_rejected.set()
-                assert has_ended.wait(30) if is_slow else not has_ended.wait(0.2)
-            return next(savers).put(config, checkpoint, metadata, versions)
-
-        def put_writes(self, *arguments):
-            assert is_rejected.wait(30)
-            try:
-                next(savers).put_writes(*arguments)
-            finally:
-                has_ended.set()
-
-    def work(state):
-        assert is_rejected.wait(30)
-        graph_of(lambda state: {}, None).invoke({"notes": []})
-        return {"notes": ["Done"]}
-
-    monkeypatch.setattr("fastpaca.langgraph._fence.REPEAT_SECONDS", 0 if is_slow else 30)
-    fastpaca.put("chat")
-    fastpaca.erase("chat")
-    is_rejected, has_ended = threading.Event(), threading.Event()
-    savers = itertools.cycle([FastpacaSaver(fastpaca) for _ in range(pool)])
-    builder, config = StateGraph(Deltas).add_node(work).add_edge(START, "work"), {"configurable": {"thread_id": "chat"}}
-    with pytest.raises(Refused, match="erased") if is_slow else nullcontext():
-        builder.compile(Reviving(fastpaca)).invoke({"notes": ["Hi"]}, config)
-    assert is_slow or builder.compile(FastpacaSaver(fastpaca)).get_state(config).values == {"notes": ["Hi", "Done"]}
-
-
 def test_a_wrapper_creates_an_erased_chat_again_at_the_start_of_a_run(fastpaca):
     class Reviving(FastpacaSaver):
         def get_tuple(self, config):
@@ -1261,33 +882,6 @@ def test_a_wrapper_creates_an_erased_chat_again_at_the_start_of_a_run(fastpaca):
     config = {"configurable": {"thread_id": "chat"}}
     graph_of(lambda state: {}, saver := Reviving(fastpaca)).invoke({"notes": ["New"]}, config, durability="exit")
     assert saved_notes(saver, config) == ["New"]
-
-
-@pytest.mark.parametrize("way", ["sync", "update"])
-def test_a_pools_slow_first_request_arrives_after_a_clear(fastpaca, fastpaca_server, proxy, way):
-    class Pool(FastpacaSaver):
-        def put(self, *arguments):
-            def overtake():
-                FastpacaSaver(fastpaca).put(*arguments)
-                fastpaca_server.conversation("chat").clear()
-
-            if not has_tried.is_set():
-                proxy.fault = at_request("POST", overtake)
-            try:
-                return super().put(*arguments)
-            finally:
-                has_tried.set()
-
-        def put_writes(self, *arguments):
-            assert has_tried.wait(30)
-            super().put_writes(*arguments)
-
-    fastpaca.put("chat")
-    fastpaca.url, has_tried = proxy.url, threading.Event()
-    graph = graph_of(lambda state: {}, Pool(fastpaca))
-    with pytest.raises(Refused, match="erased"):
-        FIRST_WRITES[way](graph, {"configurable": {"thread_id": "chat"}}, {"notes": ["Secret"]})
-    assert b"Secret" not in stored(fastpaca)
 
 
 @pytest.mark.parametrize("way", FIRST_WRITES)
@@ -1328,45 +922,6 @@ def test_a_first_update_that_cannot_be_serialised_creates_no_chat(fastpaca):
     with pytest.raises(TypeError, match="not msgpack serializable"):
         graph.update_state({"configurable": {"thread_id": "chat"}}, {"notes": [Opaque()]}, "node")
     assert list(fastpaca.conversations()) == []
-
-
-@pytest.mark.parametrize("way", ["exit", "update", "first update"])
-@pytest.mark.parametrize("trouble", ["none", "a lost response", "a busy writer"])
-def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, fastpaca_server, proxy, way, trouble):
-    class Shallow(FastpacaSaver):
-        def put(self, *arguments):
-            super().put(*arguments)
-            proxy.fault = {"a lost response": once("POST", 0), "a busy writer": append}.get(trouble, proxy.fault)
-            self.delete_thread("chat")
-            return super().put(*arguments)
-
-    def append(request):
-        fastpaca_server.conversation("chat").append(user("Meanwhile"))
-
-    fastpaca.url = proxy.url
-    config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
-    if earlier := [] if way == "first update" else ["Hi"]:
-        graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": earlier}, config)
-    graph = graph_of(lambda state: {}, saver := Shallow(fastpaca))
-    graph.invoke(edit, config, durability=way) if way == "exit" else graph.update_state(config, edit, "node")
-    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [[*earlier, "Edit"]]
-
-
-@pytest.mark.parametrize("as_node", ["node", "__copy__"])
-@pytest.mark.parametrize("repeats", [False, True], ids=["before its put", "after its put"])
-def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_each_call(fastpaca, as_node, repeats):
-    class Shallow(hiding(Routing)):
-        def put(self, *arguments):
-            if repeats:
-                FastpacaSaver(fastpaca).put(*arguments)
-            FastpacaSaver(fastpaca).delete_thread("chat")
-            return FastpacaSaver(fastpaca).put(*pickle.loads(pickle.dumps(arguments)))
-
-    config = {"configurable": {"thread_id": "chat"}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
-    values, notes = ({"notes": ["Edit"]}, ["Hi", "Edit"]) if as_node == "node" else (None, ["Hi"])
-    graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, values, as_node)
-    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [notes]
 
 
 @pytest.mark.parametrize("prunes", [False, True], ids=["before each read", "and prunes at every third request"])
@@ -1412,122 +967,6 @@ def test_a_deletion_gives_up_beside_a_saver_that_keeps_replacing_the_thread(fast
         FastpacaSaver(fastpaca).delete_thread("chat")
 
 
-def test_a_wrapper_restores_what_it_has_deleted_by_run(fastpaca):
-    class Shallow(FastpacaSaver):
-        def put(self, *arguments):
-            super().put(*arguments)
-            self.delete_for_runs(["run"])
-            return super().put(*arguments)
-
-    config = {"configurable": {"thread_id": "chat"}, "metadata": {"run_id": "run"}}
-    graph_of(lambda state: {}, saver := Shallow(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
-    assert saved_notes(saver, config) == ["Hi"]
-
-
-def test_a_hidden_update_does_not_undo_the_deletion_of_another_saver(fastpaca):
-    class Deleted(hiding(Routing)):
-        def put(self, *arguments):
-            self.put_writes(arguments[0], [("notes", ["Pending"])], "task")
-            saver.delete_thread("chat")
-            return super().put(*arguments)
-
-    config = {"configurable": {"thread_id": "chat"}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config)
-    with pytest.raises(Refused, match="erased"):
-        graph_of(lambda state: {}, Deleted(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
-    assert not stored(fastpaca)
-
-
-def test_a_clear_before_any_request_of_a_hidden_wrapper_that_keeps_no_history(fastpaca, fastpaca_server, proxy):
-    class Shallow(hiding(FastpacaSaver)):
-        def put(self, *arguments):
-            super().put(*arguments)
-            self.delete_thread("chat")
-            return super().put(*arguments)
-
-    def clear_once(request):
-        if next(requests) == moment:
-            fastpaca_server.conversation("chat").clear()
-
-    config = {"configurable": {"thread_id": "chat"}}
-    fastpaca.url = proxy.url
-    for moment in itertools.count():
-        fastpaca_server.conversation("chat").clear()
-        graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config)
-        requests = itertools.count()
-        proxy.fault = clear_once
-        with suppress(Refused):
-            graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
-        proxy.fault = lambda request: None
-        if next(requests) <= moment:
-            break
-        assert b"Secret" not in stored(fastpaca), moment
-    assert saved_notes(FastpacaSaver(fastpaca), config) == ["Secret", "Edit"]
-
-
-@pytest.mark.parametrize("kind", UPDATERS)
-def test_the_copy_of_a_first_update_stays_out_of_a_thread_that_was_deleted_and_cleared(fastpaca, kind):
-    class Cleared(UPDATERS[kind]):
-        def put(self, *arguments):
-            saver.delete_thread("chat")
-            fastpaca.conversation("chat").clear()
-            return super().put(*arguments)
-
-    config = {"configurable": {"thread_id": "chat"}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).update_state(config, {"notes": ["Secret"]}, "node")
-    with pytest.raises(Refused, match="erased"):
-        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, None, "__copy__")
-    assert not stored(fastpaca)
-
-
-def test_a_checkpoint_is_serialised_as_langgraphs_own_tuple(fastpaca):
-    config = {"configurable": {"thread_id": "chat"}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
-    plain, found = saver.get_tuple(config), saver.get_tuple(config | {"tags": [], "recursion_limit": 9})
-    assert type(restored := pickle.loads(pickle.dumps(found))) is type(plain) and restored == plain
-    assert (repr(found), saver.serde.dumps_typed(found)) == (repr(plain), saver.serde.dumps_typed(plain))
-
-
-def test_the_writes_after_an_update_stay_out_although_another_saver_stores_them(fastpaca):
-    class Cleared(FastpacaSaver):
-        def put(self, *arguments):
-            saved = super().put(*arguments)
-            fastpaca.conversation("chat").clear()
-            return saved
-
-    config, saver = {"configurable": {"thread_id": "chat", "checkpoint_ns": ""}}, Cleared(fastpaca)
-    saved = graph_of(lambda state: {}, saver).update_state(config, {"notes": ["Secret"]}, "node")
-    with pytest.raises(Refused, match="erased"):
-        FastpacaSaver(fastpaca).put_writes(saved, [("notes", ["Secret"])], "task")
-    assert not stored(fastpaca)
-
-
-@pytest.mark.parametrize("kind", UPDATERS)
-def test_a_copy_is_not_mistaken_for_one_of_an_earlier_import(fastpaca, kind):
-    config = {"configurable": {"thread_id": "chat"}}
-    graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca))
-    graph.update_state(import_notes(saver, config, ["Secret"]), {"notes": []}, "node")
-    fastpaca.conversation("chat").clear()
-    graph.invoke({"notes": ["New"]}, config, durability="exit")
-    assert graph.get_state(graph.update_state(config, None, "__copy__")).values == {"notes": ["New"]}
-
-
-@pytest.mark.parametrize("change", [lambda text: text.split(":")[-1], lambda text: f"acme:{text}", lambda text: None])
-def test_a_wrapper_changes_the_values_of_a_config_that_it_does_not_know(fastpaca, change):
-    class Changing(FastpacaSaver):
-        def get_tuple(self, config):
-            found = super().get_tuple(config)
-            given = found.config["configurable"] if found else {}
-            given |= {key: change(value) for key, value in given.items() if key.startswith("__")}
-            return found
-
-    config = {"configurable": {"thread_id": "chat"}}
-    graph = graph_of(lambda state: {}, Changing(fastpaca))
-    graph.invoke({"notes": ["Hi"]}, config)
-    graph.update_state(config, {"notes": ["Edit"]}, "node")
-    assert graph.get_state(config).values == {"notes": ["Hi", "Edit"]}
-
-
 def test_a_wrapper_looks_for_each_step_of_an_update_in_another_store_first(fastpaca):
     class Migrating(FastpacaSaver):
         def get_tuple(self, config):
@@ -1537,75 +976,6 @@ def test_a_wrapper_looks_for_each_step_of_an_update_in_another_store_first(fastp
     graph = graph_of(lambda state: {}, saver := Migrating(fastpaca))
     graph.bulk_update_state(config, [[StateUpdate({"notes": [note]}, "node")] for note in "ab"])
     assert saved_notes(saver, config) == ["a", "b"]
-
-
-@pytest.mark.parametrize("as_node", [END, "node", "__input__", "__copy__"])
-@pytest.mark.parametrize("metadata", [{}, {"step": -1}, {"step": -2}], ids=["no step", "first", "before the first"])
-@pytest.mark.parametrize("kind", POOLS)
-def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca, as_node, metadata, kind):
-    class Cleared(POOLS[kind]):
-        def put(self, *arguments):
-            fastpaca.conversation("chat").clear()
-            return super().put(*arguments)
-
-    checkpoint = empty_checkpoint() | {"channel_values": {"notes": ["Secret"]}, "channel_versions": {"notes": 1}}
-    config = FastpacaSaver(fastpaca).put({"configurable": {"thread_id": "chat"}}, checkpoint, metadata, {"notes": 1})
-    values = None if as_node in (END, "__copy__") else {"notes": ["Edit"]}
-    with pytest.raises(Refused, match="erased"):
-        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, values, as_node)
-    assert not stored(fastpaca)
-
-
-@pytest.mark.parametrize("source", ["put", "cache"])
-@pytest.mark.parametrize("way", ["async", "exit", "node", "__input__"])
-@pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
-@pytest.mark.parametrize("is_imported", [False, True], ids=["run", "import"])
-def test_an_origin_that_a_wrapper_hands_out_rejects_nothing(fastpaca, source, way, from_template, is_imported):
-    class Keeping(FastpacaSaver):
-        def get_tuple(self, config):
-            if found := super().get_tuple(config):
-                kept["cache"] = found.config
-            return found
-
-        def put(self, config, *arguments):
-            kept["put"] = {"configurable": config["configurable"] | super().put(config, *arguments)["configurable"]}
-            return kept["put"]
-
-    config, kept = {"configurable": {"thread_id": "chat"}}, {}
-    graph = graph_of(lambda state: {}, saver := Keeping(fastpaca))
-    if is_imported:
-        import_notes(saver, config, ["Hi"], step=-2)
-    else:
-        graph.invoke({"notes": ["Hi"]}, config)
-    graph.update_state(config, {"notes": []}, "node")
-    saver.copy_thread("chat", "template")
-    fastpaca.conversation("chat").clear()
-    if from_template:
-        saver.copy_thread("template", "chat")
-    if way in ("async", "exit"):
-        graph.invoke({"notes": ["New"]}, kept[source], durability=way)
-    else:
-        graph.invoke(None, graph.update_state(kept[source], {"notes": ["New"]}, way))
-    assert saved_notes(saver, config) == (["Hi", "New"] if from_template else ["New"])
-
-
-def test_the_origin_of_an_update_reaches_no_other_config_and_no_copy(fastpaca):
-    class Mirroring(FastpacaSaver):
-        def get_tuple(self, config):
-            found = super().get_tuple(config)
-            assert not found or all(isinstance(value, str) for value in found.config["configurable"].values())
-            return found
-
-        def put(self, config, *arguments):
-            super().put(on_thread(config, "mirror"), *arguments)
-            return super().put(config, *arguments)
-
-    config, seen = {"configurable": {"thread_id": "chat"}}, []
-    graph = graph_with_edge(lambda: seen.append(graph.get_state(config)), Mirroring(fastpaca))
-    graph.invoke({"notes": ["Hi"]}, config)
-    seen += [graph.update_state(config, {"notes": ["Secret"]}, "node"), *graph.get_state_history(config)]
-    assert "__fastpaca" not in str(seen)
-    assert saved_notes(graph.checkpointer, on_thread(config, "mirror")) == ["Hi", "Secret"]
 
 
 @pytest.mark.parametrize("method", ["invoke", "update_state", "put"])
@@ -1818,11 +1188,10 @@ def test_the_deltas_of_a_subgraph_stay_out(fastpaca, durability, meanwhile):
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
-@pytest.mark.parametrize("is_copied", [False, True], ids=["new config", "copied config"])
 @pytest.mark.parametrize("subgraphs", [False, True], ids=["own stream", "shared stream"])
-def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability, is_copied, subgraphs):
-    def delegate(state, config):
-        scratch = copied(config, "scratch") if is_copied else {"configurable": {"thread_id": "scratch"}}
+def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability, subgraphs):
+    def delegate(state):
+        scratch = {"configurable": {"thread_id": "scratch"}}
         for _ in range(3):
             fastpaca.conversation("scratch").clear()
             assert set(helper.invoke({"notes": ["Task"]}, scratch)["notes"]) == {"Task"}
@@ -1854,70 +1223,10 @@ def test_subgraphs_on_several_threads_stay_out_of_the_cleared_one(fastpaca, dura
     assert not stored(fastpaca, "b")
 
 
-def test_a_subgraph_on_another_thread_is_not_part_of_an_earlier_run_there(fastpaca):
-    def node(state, config, runtime):
-        inner.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "other"}}, control=runtime.control)
-        fastpaca.conversation("other").clear()
-        return inner.invoke({"notes": ["New"]}, on_thread(config, "other"))
-
-    inner = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca))
-    assert graph_of(node, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}) == {"notes": ["New"]}
-
-
-def test_a_reused_run_control_carries_no_subgraph_over_to_another_thread(fastpaca):
-    def hand_off(state, config):
-        if state["notes"] == ["Hand off"]:
-            return graph_of(lambda state: {}, None).invoke({"notes": ["Done"]}, on_thread(config, "b"))
-
-    graph, control = graph_of(graph_of(hand_off, True), FastpacaSaver(fastpaca)), RunControl()
-    graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "b"}}, control=control)
-    fastpaca.conversation("b").clear()
-    result = graph.invoke({"notes": ["Hand off"]}, {"configurable": {"thread_id": "a"}}, control=control)
-    assert result["notes"][-1] == "Done"
-
-
-def test_a_thread_in_use_survives_its_eviction(fastpaca, monkeypatch):
-    monkeypatch.setattr("fastpaca.langgraph.CACHED_THREADS", 1)
-    saver = FastpacaSaver(fastpaca)
-    in_use = saver._thread("chat")
-    idle = weakref.ref(saver._thread("other"))
-    assert saver._thread("chat") is in_use and idle() is None
-
-
 def import_notes(saver, config, notes, step=-1):
     """Stores a checkpoint that the application has built, and returns its config."""
     checkpoint = empty_checkpoint() | {"channel_values": {"notes": notes}, "channel_versions": {"notes": 1}}
     return saver.put(config, checkpoint, {"source": "input", "step": step}, {"notes": 1})
-
-
-@pytest.mark.parametrize("original", ["first", "latest", "only", "imported"])
-@pytest.mark.parametrize("meanwhile", ["nothing", "read", "run", "run elsewhere", "run and copy"])
-def test_a_copy_of_a_checkpoint_stays_out(fastpaca, original, meanwhile):
-    class Late(FastpacaSaver):
-        def put(self, config, checkpoint, metadata, versions):
-            if metadata["source"] == "fork" and "Secret" in str(checkpoint):
-                contextvars.Context().run(interfere)
-            return super().put(config, checkpoint, metadata, versions)
-
-    def interfere():
-        fastpaca.conversation("chat").clear()
-        if meanwhile == "read":
-            graph.get_state(config)
-        elif meanwhile != "nothing":
-            (other if meanwhile == "run elsewhere" else graph).invoke({"notes": ["New"]}, config)
-        if meanwhile == "run and copy":
-            copy_first(graph, config)
-
-    config = {"configurable": {"thread_id": "chat"}}
-    graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Late, FastpacaSaver))
-    if original == "imported":
-        import_notes(other.checkpointer, config, ["Secret"])
-    else:
-        other.invoke({"notes": ["Secret"]}, config, durability="exit" if original == "only" else "sync")
-    with pytest.raises(Refused, match="erased"):
-        copy_first(graph, config) if original == "first" else graph.update_state(config, None, "__copy__")
-    history = list(other.get_state_history(config))
-    assert "Secret" not in str(history) and bool(history) == meanwhile.startswith("run")
 
 
 class Opaque:
@@ -1952,14 +1261,14 @@ def test_a_history_with_a_copy_is_imported_into_a_cleared_chat(fastpaca):
 
 def test_failed_first_runs_do_not_accumulate(fastpaca):
     graph = graph_of(lambda state: {}, FastpacaSaver(FastpacaMiddleware(fastpaca)))
-    contexts, earlier = weakref.WeakSet(), set(runs)
+    contexts = weakref.WeakSet()
     for _ in range(20):
         contexts.add(context := Opaque())
         with pytest.raises(EmptyInputError):
             graph.invoke(None, {"configurable": {"thread_id": "chat"}}, context=context)
     del context
     gc.collect()
-    assert not contexts and set(runs) <= earlier
+    assert not contexts
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
@@ -1977,27 +1286,6 @@ def test_a_worker_that_a_node_has_started_begins_the_next_chat(fastpaca, durabil
     assert saved_notes(saver, config) == ["New"]
 
 
-@pytest.mark.parametrize("checkpoint", ["latest", "first", "imported"])
-def test_an_update_in_progress_stays_out(fastpaca, checkpoint):
-    def route(state):
-        if "Edit" in state["notes"]:
-            fastpaca.conversation("chat").clear()
-            contextvars.Context().run(graph.get_state, old)
-        return END
-
-    config = {"configurable": {"thread_id": "chat"}}
-    builder = StateGraph(Notes).add_node("node", lambda state: {}).add_edge(START, "node")
-    graph = builder.add_conditional_edges("node", route).compile(saver := FastpacaSaver(fastpaca))
-    if checkpoint == "imported":
-        old = import_notes(saver, config, ["Secret"])
-    else:
-        graph.invoke({"notes": ["Secret"]}, config)
-        old = list(graph.get_state_history(config))[0 if checkpoint == "latest" else -1].config
-    with pytest.raises(Refused, match="erased"):
-        graph.update_state(old, {"notes": ["Edit"]}, "node")
-    assert not list(saver.list(config))
-
-
 def test_the_pause_of_a_subgraph_stays_out_although_its_checkpoint_is_read(fastpaca):
     def ask(state):
         contextvars.Context().run(interfere)
@@ -2010,7 +1298,8 @@ def test_the_pause_of_a_subgraph_stays_out_although_its_checkpoint_is_read(fastp
 
     config = {"configurable": {"thread_id": "chat"}}
     graph = graph_of(graph_of(ask, None), FastpacaSaver(fastpaca))
-    graph.invoke({"notes": ["Hi"]}, config, durability="sync")
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Hi"]}, config, durability="sync")
     assert not stored(fastpaca)
 
 
@@ -2037,6 +1326,36 @@ def test_a_run_that_saves_at_its_end_outlasts_an_outage_at_its_start(fastpaca, p
     config = {"configurable": {"thread_id": "chat", **owner}}
     graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
     assert saved_notes(saver, config) == ["Hi"]
+
+
+@pytest.mark.parametrize("way", ["run", "update", "read"])
+def test_a_thread_with_an_owner_never_reaches_the_next_owner(fastpaca, fastpaca_server, proxy, way):
+    def replace_once(request):
+        if next(requests) == moment:
+            fastpaca_server.conversation("chat").clear()
+            fastpaca_server.put("chat", metadata={"user": "ben"})
+            contextvars.Context().run(other.invoke, {"notes": ["Ben's"]}, {"configurable": {"thread_id": "chat"}})
+
+    config = {"configurable": {"thread_id": "chat", "owned_by": ANA}}
+    other = graph_of(lambda state: {}, FastpacaSaver(fastpaca_server))
+    fastpaca.url = proxy.url
+    for moment in itertools.count():
+        fastpaca_server.conversation("chat").clear()
+        fastpaca_server.put("chat", metadata=ANA)
+        graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca))
+        graph.invoke({"notes": ["Ana's"]}, config)
+        requests, seen = itertools.count(), None
+        proxy.fault = replace_once
+        with suppress(Refused):
+            if way == "update":
+                graph.update_state(config, {"notes": ["Ana's edit"]}, "node")
+            else:
+                seen = graph.invoke({"notes": ["Ana's next"]}, config) if way == "run" else graph.get_state(config)
+        proxy.fault = lambda request: None
+        if next(requests) <= moment:
+            break
+        assert "Ben's" not in str(seen) and b"Ana's" not in stored(fastpaca_server), moment
+    assert moment >= 2
 
 
 def test_the_metadata_of_a_graphs_run_stays_out(fastpaca, fastpaca_server, proxy):

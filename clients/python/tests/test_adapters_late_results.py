@@ -68,7 +68,7 @@ def test_a_result_is_not_stored_for_another_call_with_the_same_id(fastpaca, chat
             chat.rewind(0, if_replying="stop")
             chat.append([anew(question), anew(call)])
 
-    with pytest.raises(Refused, match=r"no longer has the tool call|cleared or erased"):
+    with pytest.raises(Refused, match=r"no longer has the tool call|409 erased"):
         agent_of(kind, fastpaca, monkeypatch, replace_turn).ask("Book.", pages=1)
     assert [event["role"] for event in transcript(chat)] == ["user", "assistant"]
 
@@ -81,28 +81,32 @@ def test_a_result_is_not_stored_if_its_call_was_removed_despite_the_lock(fastpac
 
 
 @with_each_adapter
-@pytest.mark.parametrize("last_change", ["note", "rewind", "clear"])
-def test_a_result_stays_conditional_in_a_busy_chat(fastpaca, fastpaca_server, proxy, monkeypatch, kind, last_change):
+@pytest.mark.parametrize("last_change", ["message", "rewind", "clear"])
+def test_a_busy_chat_gets_a_result_unless_its_call_is_gone(
+    fastpaca, fastpaca_server, proxy, monkeypatch, kind, last_change
+):
     def overtake(request):
-        if not request.startswith("POST") or not request.endswith("/events"):
+        if not request.startswith("POST") or "/events" not in request:
             return
-        count = next(counts)
-        if count < ATTEMPTS_MAX or (count == ATTEMPTS_MAX and last_change == "note"):
-            chat.update(metadata={"count": count})
-        elif count == ATTEMPTS_MAX:
-            chat.clear() if last_change == "clear" else chat.rewind(0, if_replying="stop")
+        attempt = next(attempts)
+        if last_change == "rewind" and attempt == ATTEMPTS_MAX:
+            chat.rewind(0, if_replying="stop")
+        elif last_change == "clear" and attempt > ATTEMPTS_MAX:
+            chat.clear()
+        else:
+            chat.append(user(f"Message {attempt}"), if_replying="proceed")
 
     def get_busy():
         chat.stop()
         proxy.fault = overtake
 
-    counts = itertools.count()
+    attempts = itertools.count(1)
     chat = fastpaca_server.conversation("chat")
     fastpaca.url = proxy.url
     with suppress(Refused):
         agent_of(kind, fastpaca, monkeypatch, get_busy).ask("Book.", pages=1)
-    assert next(counts) > ATTEMPTS_MAX
-    assert ("Booked." in json.dumps(list(chat.events()))) == (last_change == "note")
+    assert next(attempts) > ATTEMPTS_MAX
+    assert ("Booked." in json.dumps(list(chat.events()))) == (last_change == "message")
 
 
 def test_the_agents_sdk_checks_each_call_of_a_response(fastpaca, chat):
@@ -165,7 +169,7 @@ def test_a_result_that_no_tool_hook_stores_needs_its_call(
         return "Booked."
 
     def before_write(request):
-        if request.startswith("POST") and request.endswith(("/sync", "/events")) and change in changes:
+        if request.startswith("POST") and ("/sync" in request or "/events" in request) and change in changes:
             changes.pop(change)()
 
     chat = fastpaca_server.conversation("chat")

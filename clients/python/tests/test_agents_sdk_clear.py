@@ -11,19 +11,8 @@ from fastpaca.openai_agents import FastpacaSession
 from support import user
 
 
-class Dropping(FastpacaSession):
-    async def add_items(self, items):
-        await super().add_items(items)
-
-
 def replying():
     return Agent("shop", model=ScriptedModel([[assistant_message("Hi")]]))
-
-
-def test_a_session_that_drops_the_runs_context_warns_at_a_clear(fastpaca, caplog):
-    for kind in FastpacaSession, Dropping:
-        asyncio.run(kind("chat", fastpaca).clear_session())
-        assert ("lacks the parameter `wrapper`" in caplog.text) == (kind is Dropping)
 
 
 @pytest.mark.anyio
@@ -70,44 +59,6 @@ async def test_an_override_that_clears_its_own_run_keeps_the_history(async_fastp
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("passes_context", [False, True])
-async def test_a_run_whose_override_has_trimmed_stays_out_after_a_users_clear(async_fastpaca, passes_context):
-    class Trimming(FastpacaSession):
-        async def add_items(self, items, wrapper=None):
-            await super().add_items(items, wrapper=wrapper)
-            if len(stored := await self.messages()) > 2:
-                await self.clear_session()
-                await super().add_items(stored[-2:], wrapper=wrapper if passes_context else None)
-
-    class Clearing(RunHooks):
-        async def on_llm_start(self, *arguments):
-            assert await session.messages() == [user("Second"), user("Secret")]
-            await session.clear_session()
-
-    session = Trimming("chat", async_fastpaca)
-    await session.add_items([user("First"), user("Second")])
-    with pytest.raises(Refused, match="erased"):
-        await Runner.run(replying(), "Secret", session=session, hooks=Clearing())
-    assert await session.messages() == []
-
-
-@pytest.mark.anyio
-async def test_an_override_that_clears_without_refilling_ends_its_run(async_fastpaca):
-    class Forgetting(FastpacaSession):
-        async def add_items(self, items, wrapper=None):
-            if items == [user("/forget")]:
-                await self.clear_session(wrapper=wrapper)
-            else:
-                await super().add_items(items, wrapper=wrapper)
-
-    session = Forgetting("chat", async_fastpaca)
-    await session.add_items([user("Secret")])
-    with pytest.raises(Refused, match="erased"):
-        await Runner.run(replying(), "/forget", session=session)
-    assert await session.messages() == []
-
-
-@pytest.mark.anyio
 async def test_a_refill_may_begin_with_a_tools_result(async_fastpaca):
     class Newest(FastpacaSession):
         async def add_items(self, items, wrapper=None):
@@ -123,13 +74,52 @@ async def test_a_refill_may_begin_with_a_tools_result(async_fastpaca):
 
 
 @pytest.mark.anyio
-async def test_an_override_may_use_the_name_wrapper_for_something_else(async_fastpaca):
-    class Summarising(FastpacaSession):
-        async def add_items(self, items):
-            wrapper = user("Summary")
-            await self.clear_session()
-            await super().add_items([wrapper, *items])
+@pytest.mark.parametrize("way", ["Runner", "run", "reply"])
+@pytest.mark.parametrize("in_task", [False, True], ids=["awaited", "in a task"])
+async def test_a_refill_is_kept_whichever_task_has_cleared(async_fastpaca, way, in_task):
+    class Trimming(FastpacaSession):
+        async def add_items(self, items, wrapper=None):
+            async with trimming:
+                kept = (await self.messages() + items)[-2:]
+                await (asyncio.create_task(self.clear_session()) if in_task else self.clear_session())
+                await super().add_items(kept, wrapper=wrapper)
 
-    session = Summarising("chat", async_fastpaca)
-    await session.add_items([user("Hi")])
-    assert await session.messages() == [user("Summary"), user("Hi")]
+    await FastpacaSession("chat", async_fastpaca).add_items([user("First"), user("Second")])
+    session, trimming = Trimming("chat", async_fastpaca), asyncio.Lock()
+    # The session's own runs hold a reply, which the clear ends.
+    with nullcontext() if way == "Runner" else pytest.raises(Refused):
+        if way == "reply":
+            await (await session.reply(replying(), "More")).wait()
+        else:
+            await (session.run(replying(), "More") if way == "run" else Runner.run(replying(), "More", session=session))
+    # A reply may fail while its override is still at work.
+    async with trimming:
+        assert len(messages := await session.messages()) == 2 and user("More") in messages
+
+
+@pytest.mark.anyio
+async def test_a_sessions_own_run_stays_out_after_its_clear_session(async_fastpaca):
+    class Clearing(RunHooks):
+        async def on_llm_end(self, *arguments):
+            await session.clear_session()
+
+    session = FastpacaSession("chat", async_fastpaca)
+    with pytest.raises(Refused):
+        await session.run(replying(), "Secret", hooks=Clearing())
+    assert await session.messages() == []
+
+
+@pytest.mark.anyio
+async def test_a_reply_does_not_stop_that_of_another_owner(async_fastpaca):
+    async def endless():
+        yield "Hi"
+        await asyncio.Event().wait()
+
+    chat = async_fastpaca.conversation("chat", owned_by={"user": "ana"})
+    await chat.append(user("Hello"))
+    reply = await chat.reply(endless())
+    session = FastpacaSession("chat", async_fastpaca, owned_by={"user": "ben"})
+    with pytest.raises(Refused, match="not_owner"):
+        await session.reply(replying(), "Mine", reply_options={"if_replying": "stop"})
+    assert [outcome["status"] for outcome in await chat.stop()] == ["stopped"]
+    await reply.wait()

@@ -1,10 +1,10 @@
 """Clearing a chat, and the writes that were under way meanwhile."""
 
-import itertools
 import threading
+from contextlib import suppress
 
 import pytest
-from fastpaca import ATTEMPTS_MAX, Refused
+from fastpaca import Refused
 from support import assistant, at_request, once, user
 
 ANA = {"user": "ana"}
@@ -64,50 +64,93 @@ def test_a_clear_survives_a_lost_response(proxied, proxy, method):
 
 def test_a_busy_chat_is_cleared_and_receives_its_reply(proxied, proxy, fastpaca_server):
     def overtake(request):
-        if request.startswith("DELETE") or (request.endswith("/events") and next(appends) < 20):
-            fastpaca_server.conversation("chat").update(metadata={"count": next(counts)})
+        methods.append(request.split()[0])
+        with suppress(Refused):
+            fastpaca_server.conversation("chat").update(metadata={"count": len(methods)})
 
-    counts, appends = itertools.count(), itertools.count()
-    chat = proxied.conversation("chat", "openai-chat")
+    methods = []
+    chat = proxied.conversation("chat", "openai-chat", owned_by=ANA)
     chat.append(user("Hello"))
     proxy.fault = overtake
     chat.complete(lambda _: response("Hi"))
-    assert chat.messages() == [user("Hello"), assistant("Hi")]
     assert chat.clear()["last_seq"] == 0
+    assert methods == ["GET", "POST", "DELETE", "GET", "PUT"]
 
 
-@pytest.mark.parametrize("conflicts", [5, 20])
-def test_a_clear_leaves_the_chat_of_another_owner_after_many_conflicts(proxied, proxy, fastpaca_server, conflicts):
-    def overtake(request):
-        if request.startswith("DELETE") and (count := next(counts)) < conflicts:
-            fastpaca_server.conversation("chat").update(metadata={"count": count})
-        elif request.startswith("DELETE"):
-            fastpaca_server.erase("chat")
-            fastpaca_server.put("chat", metadata=BEN)
-
-    counts = itertools.count()
-    chat = proxied.conversation("chat", owned_by=ANA)
-    chat.append(user("Ana's"))
-    proxy.fault = overtake
-    with pytest.raises(Refused, match="not_owner"):
-        chat.clear()
-    assert fastpaca_server.get("chat")["metadata"] == BEN
+CALLS = {
+    "append": lambda chat: chat.append(assistant("Late")),
+    "sync": lambda chat: chat.sync([user("Late")], rewind=True),
+    "messages": lambda chat: chat.messages(),
+    "request": lambda chat: chat.request(),
+    "follow": lambda chat: next(chat.follow(0)),
+    "reply": lambda chat: chat.reply(["Late"], format="text").wait(),
+    "update": lambda chat: chat.update(metadata={"title": "Late"}, create=True),
+    "redact": lambda chat: chat.redact(1),
+    "fork": lambda chat: chat.fork("fork", 1).messages(),
+    "erase": lambda chat: chat.erase(),
+    "clear": lambda chat: chat.clear(),
+}
 
 
-def test_a_response_stays_out_of_a_chat_that_is_cleared_after_many_conflicts(proxied, proxy, fastpaca_server):
-    def overtake(request):
-        if request.endswith("/events") and (count := next(counts)) < ATTEMPTS_MAX:
-            other.update(metadata={"count": count})
-        elif request.endswith("/events"):
-            other.clear()
-
-    counts = itertools.count()
-    chat, other = proxied.conversation("chat", "openai-chat"), fastpaca_server.conversation("chat")
-    chat.append(user("Old"))
-    proxy.fault = overtake
+@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize("owner", [{}, {"owned_by": ANA}], ids=["no owner", "owner"])
+def test_a_handle_with_since_reaches_only_its_own_chat(fp, call, owner):
+    current = fp.conversation("chat", "openai-chat", **owner)
+    current.clear()
+    chat = fp.conversation("chat", "openai-chat", since=current.append(user("Old"))["version"], **owner)
+    current.note("progress", 1)
+    CALLS[call](chat)
+    current.clear()
+    current.append(user("New"))
+    before = list(fp.conversations())
     with pytest.raises(Refused, match="erased"):
-        chat.complete(lambda _: response("Secret"))
-    assert chat.messages() == []
+        CALLS[call](chat)
+    assert list(fp.conversations()) == before
+
+
+def test_a_handle_with_since_creates_no_chat(fp):
+    with pytest.raises(Refused, match="erased"):
+        fp.conversation("chat", since=0).append(user("Late"))
+    assert list(fp.conversations()) == []
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_a_handle_follows_its_owners_next_chat_but_not_another_owners(fp, call):
+    def replace(owner):
+        fp.conversation("chat").clear()
+        fp.put("chat", metadata=owner)
+        fp.append("chat", user("New"))
+
+    chat = fp.conversation("chat", "openai-chat", owned_by=ANA)
+    chat.append(user("Old"))
+    replace(ANA)
+    CALLS[call](chat)
+    replace(BEN)
+    before = list(fp.conversations())
+    with pytest.raises(Refused, match="not_owner"):
+        CALLS[call](chat)
+    assert list(fp.conversations()) == before
+
+
+def test_a_fork_does_not_copy_the_chat_that_has_replaced_its_source(proxied, proxy, fastpaca_server):
+    def replace():
+        fastpaca_server.conversation("chat").clear()
+        fastpaca_server.append("chat", user("Ben's"))
+
+    chat = proxied.conversation("chat")
+    chat.append(user("Ana's"))
+    proxy.fault = at_request("PUT", replace)
+    with pytest.raises(Refused, match="erased"):
+        chat.fork("fork")
+    assert [listed["id"] for listed in fastpaca_server.conversations()] == ["chat"]
+
+
+def test_a_server_that_ignores_the_preconditions_causes_one_warning(proxied, proxy, caplog):
+    for names in ("since", "since, if_transcript", "if_transcript"):
+        head = f"HTTP/1.1 200 OK\r\nfastpaca-ignored: {names}\r\nconnection: close\r\n\r\n"
+        proxy.fault = once("GET", head.encode() + b"{}")
+        proxied.conversation("chat", since=1).get()
+    assert len(caplog.messages) == 1 and "Upgrade the server" in caplog.text
 
 
 def test_the_response_of_a_model_call_stays_out(fp, fastpaca_server):

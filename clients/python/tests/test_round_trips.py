@@ -55,6 +55,34 @@ def test_a_turn_sends_no_further_request(fastpaca, monkeypatch, kind):
         assert before <= before_max and len(sent) <= sent_max, (place, before, sent)
 
 
+@pytest.mark.parametrize("kind", REQUESTS_MAX)
+@pytest.mark.parametrize("streams", [False, True], ids=["run", "streamed reply"])
+def test_a_busy_chat_at_most_doubles_the_requests(fastpaca, fastpaca_server, proxy, monkeypatch, kind, streams):
+    def turn(is_busy):
+        def count(request):
+            # The number of batches depends on timing.
+            if "/chunks" not in request and "/checkpoints" not in request:
+                requests.append(request)
+            if is_busy:
+                other.note("progress", len(requests))
+                other.update(metadata={"progress": len(requests)})
+
+        requests = []
+        earlier = len(model.calls)
+        proxy.fault = count
+        app.ask("Fetch", user=None)
+        assert len(model.calls) == earlier + 2 and "Done." in str(other.messages()[-1])
+        return requests
+
+    monkeypatch.setattr(AsyncConversation, "_check_settings", AsyncMock())
+    other = fastpaca_server.conversation("now")
+    fastpaca.url = proxy.url
+    with remembering_apps.provider() as model:
+        app = kind(fastpaca, model.url, streams=streams)
+        _, quiet, *busy = map(turn, [False, False, True, True])
+    assert max(map(len, busy)) <= 2 * len(quiet), (quiet, busy)
+
+
 def test_a_failed_comparison_of_settings_costs_one_request_and_no_write(proxied, proxy):
     def fail_reads(request):
         methods.append(request.split()[0])

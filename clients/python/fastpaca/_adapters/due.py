@@ -15,7 +15,7 @@ from .._types import Json, ReplyOptions
 from .chat import Chat
 from .events import text_of
 from .guards import is_response, last_turn, nothing_left, unguarded
-from .run import TO_QUEUE, Run
+from .run import TO_QUEUE, Run, begins_at
 from .store import NamedReply
 from .tool_parts import has_calls, has_results
 
@@ -52,7 +52,7 @@ class Due:
     async def is_late(self) -> bool:
         """Whether another worker has already replied.
 
-        Always false if the caller has passed `if_version`, because the server then detects the conflict.
+        Always false if the caller has passed a precondition, because the server then detects the conflict.
 
         Workers compete only for queued or appended messages. If the last `RECENT_EVENTS` events contain neither kind,
         returns false, because the caller is deliberately asking the model for another reply. If `if_replying` is
@@ -60,7 +60,7 @@ class Due:
         """
         last = self._turn[-1] if self._turn and is_response(self._turn[-1]) else None
         is_answered = last and not has_calls(last) and "interrupted" not in last["metadata"]
-        if not (last and is_answered) or self.is_waiting or self._options.get("if_version"):
+        if not (last and is_answered) or self.is_waiting or begins_at(self._options):
             return False
         if self._asks_for_second() or self._has_instructions:
             return self._has_begun or "from_queue" in last["metadata"].get("window", {})
@@ -73,14 +73,16 @@ class Due:
         if is_to_queue:
             options["id"] = f"{TO_QUEUE}{uuid.uuid4()}"
         if self.is_waiting and (is_to_queue or not self._asks_for_second()):
-            options |= {"if_version": options.get("if_version") or self._version, "if_replying": "reject"}
+            options["if_replying"] = "reject"
+            if not begins_at(options):
+                options["if_transcript"] = self._version
         return options
 
     def _asks_for_second(self) -> bool:
         return self._options.get("if_replying") in ("stop", "proceed")
 
     async def _read(self) -> None:
-        # Read the version before the messages, so that the reply's `if_version` fails after any later append.
+        # Read the version before the messages, so that the reply's `if_transcript` fails after any later append.
         queue = await self._chat.read("queue")
         self._version = queue["version"]
         self._is_due = queue.get("queue") == "due"

@@ -37,12 +37,13 @@ async def unlock(reply: AsyncReply) -> None:
 
 
 async def unlock_with(
-    reply: AsyncReply, events: list[Json], format: Format | None, if_version: int | None
+    reply: AsyncReply, events: list[Json], format: Format | None, if_transcript: int | None
 ) -> int | None:
     """Appends events and unlocks, in one request. Returns the new version, or `None` if nothing was appended."""
 
     async def end() -> None:
-        body = present(next=0, events=events, format=format, estimator=reply._chat._estimator, if_version=if_version)
+        body = present(next=0, events=events, format=format, estimator=reply._chat._estimator)
+        body |= present(if_transcript=if_transcript)
         reply._outcome = await reply._request("POST", "end", body, writer=reply._writer)
         reply._end_of_stream()
 
@@ -78,8 +79,8 @@ class Claim:
         self._call = call
         self._prefix = f"{round}-{INSTANCE}-{os.getpid()}-"
         self._round: Round | None = None
-        # The lock that the response's tool calls share. Set only if this object has acquired the lock itself, at the
-        # expected version of the conversation, and while no other reply was open.
+        # The lock that the response's tool calls share. Set only if this object has acquired the lock itself, while
+        # the transcript was as expected, and while no other reply was open.
         self.exclusive: AsyncReply | None = None
 
     async def take(self, version: int | None = None) -> None:
@@ -119,7 +120,7 @@ class Claim:
         """Locks a response's tool calls by opening an empty reply. Among processes, the earliest such reply wins."""
         if version is not None:
             with suppress(Refused):
-                self.exclusive = await lock(self._chat, {"if_version": version}, self._prefix)
+                self.exclusive = await lock(self._chat, {"if_transcript": version}, self._prefix)
                 return self.exclusive
         reply = await lock(self._chat, {"if_replying": "proceed"}, self._prefix)
         try:

@@ -65,3 +65,17 @@ def ignoring(*codes: str) -> Iterator[None]:
     except Refused as rejection:
         if rejection.code not in codes:
             raise
+
+
+def is_outdated(rejection: Refused) -> bool:
+    """Whether a write has failed its `if_transcript`. The code `moved_on` has other causes too."""
+    return rejection.code == "moved_on" and "rewritten" in rejection.body
+
+
+@contextmanager
+def ignoring_outdated() -> Iterator[None]:
+    try:
+        yield
+    except Refused as rejection:
+        if not is_outdated(rejection):
+            raise

@@ -34,7 +34,8 @@ class Hook(NamedTuple):
 
         Do not call the application's code inside `work`, because that code must stay on the run's own thread.
         """
-        return await run_work(self.store, self.blocks, work)
+        with self.step.fenced():
+            return await run_work(self.store, self.blocks, work)
 
     @contextmanager
     def storing(self, *, is_end: bool = False) -> Iterator[None]:

@@ -240,7 +240,7 @@ class Entries:
         It is `None` while the thread is empty, and `""` if it is unknown, because release 0.8.0 or an earlier one has
         begun or pruned the thread.
         """
-        if not self.nodes:
+        if self.is_empty:
             return None
         return str(node.detail) if (node := self.nodes.get(ORIGIN_KEY)) else ""
 

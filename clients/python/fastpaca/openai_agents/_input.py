@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
@@ -30,7 +30,7 @@ from .._http import Probe
 from .._model_call.receipts import Receipt, changed, receipt_of
 from .._model_call.recovery import Recovery
 from .._recall.excerpts import in_json
-from .._runtime import resolved
+from .._runtime import Work, resolved
 from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
@@ -39,6 +39,8 @@ from ._items import call_id, fingerprint, identity, is_result, is_user
 from ._log import SessionLog, View
 from ._roles import laid_out, leading_summaries, with_summaries
 from ._times import with_times
+
+T = TypeVar("T")
 
 # The metadata that marks a tool result as still needing a model call. An unmarked result may be a run's final output.
 AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
@@ -106,6 +108,10 @@ class Input:
     def callbacks(self) -> Json:
         return {"session_input_callback": self.combine, "call_model_input_filter": self.filter}
 
+    async def _call(self, work: Work[T]) -> T:
+        with self.run.fenced():
+            return await self.log.store.run(work)
+
     async def combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """Joins the history and the new items, as the SDK's `session_input_callback`.
 
@@ -117,7 +123,7 @@ class Input:
         is_own = not (self._save and self._has_history)
         self._has_history = True
         stored = list(history)
-        await self.log.store.run(self._chat.inline_files(new))
+        await self._call(self._chat.inline_files(new))
         if self.callback is not None:
             combined = await resolved(self.callback(history, new))
         else:
@@ -126,7 +132,7 @@ class Input:
             return cast(list[Json], combined)  # Pass the invalid value on, so that the SDK raises its error.
         old = set(map(id, stored))
         added = [item for item in combined if id(item) not in old]
-        if await self.log.store.run(self._is_retry(view or View([]), stored, combined, added)):
+        if await self._call(self._is_retry(view or View([]), stored, combined, added)):
             combined = [item for item in combined if id(item) in old]
             added = []
         self.is_new = bool(added)
@@ -204,9 +210,8 @@ class Input:
 
     async def _outgoing(self, items: list[Json]) -> list[Json]:
         """Adds the times of messages, expands the references to other chats, and arranges the roles."""
-        run = self.log.store.run
         expansion = self._chat.expansion(in_json, self._window.get("messages", []), self._unavailable)
-        if await run(expansion.needs_new_window(items)):
+        if await self._call(expansion.needs_new_window(items)):
             items = await self._read_again(items)
         layout = self._layout()
         self._unarranged = items
@@ -214,7 +219,7 @@ class Input:
         # an agent inherits this filter, but `_fitted` is `None` for its calls.
         if self._fitted or not self._chat.zone:
             items = with_times(items, self._sources)
-        items = await run(expansion.of(items))
+        items = await self._call(expansion.of(items))
         self._arranged = laid_out(items, self._instructions, layout) if layout.rule or layout.needs_opening else items
         if self._chat.has_others and self._fitted:
             self.log.receipt = self.receipt(self._arranged)
@@ -227,7 +232,7 @@ class Input:
         """
         if self._fitted is None or not self._has_receipt():
             return items
-        window = await self.log.store.run(self._chat.read_again(self._window["version"]))
+        window = await self._call(self._chat.read_again(self._window["version"]))
         if window and window["messages"] != self._window["messages"]:
             return cast(list[Json], (await self._filtered(*self._fitted, window)).input)
         self._window = window or self._window
@@ -257,7 +262,7 @@ class Input:
         if not self.own_marks:
             skips.append("uncached")
         retrying = self._chat.retry(recovery, error, self._window.get("receipt"), described, skips=skips)
-        if (window := await self.log.store.run(retrying)) is None:
+        if (window := await self._call(retrying)) is None:
             return None
         return await self._outgoing(cast(list[Json], (await self._filtered(call, described, window)).input))
 
@@ -266,7 +271,7 @@ class Input:
 
     async def succeeded(self) -> None:
         if self._recovery is not None:
-            await self.log.store.run(self._recovery.succeeded())
+            await self._call(self._recovery.succeeded())
 
     async def _filtered(
         self, call: CallModelData[Any], described: ModelCall | None, window: Json | None = None
@@ -274,7 +279,7 @@ class Input:
         if described is not None:
             items = cast(list[Json], call.model_data.input)
             with self.run.probing() as probed:
-                fitted = await self.log.store.run(self._fit(items, described, window))
+                fitted = await self._call(self._fit(items, described, window))
             # Keep the reply's status from the window read only if the application has no input filter. The user may
             # stop the reply while such a filter runs, so the run must then check the status again.
             self.probed = None if self._filter else probed

@@ -181,7 +181,7 @@ class AgentRun(RunHooks[Any]):
             await await_session_mutation(self._end())
 
     async def _call(self, work: Work[T]) -> T:
-        with self._outage.shared():
+        with self._outage.shared(), self._run.fenced():
             return await self._log.store.run(work)
 
     async def _recover(self, error: Exception) -> bool:
@@ -204,7 +204,7 @@ class AgentRun(RunHooks[Any]):
         self._log.view = None
         self._history = await self.get_items(self._input.limit)
         view = self._log.view or View([])
-        self._run.belongs_to = view.version
+        self._run.bind_to(view.version)
         await self._call(self._run.bind())
         if not (view.is_finished or await await_session_mutation(self._close_round(new))):
             if await self._guards.before_run(new):

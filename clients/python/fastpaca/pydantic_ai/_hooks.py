@@ -119,6 +119,7 @@ class RunHistory(AbstractCapability[Any]):
     """The Pydantic AI hooks that store one run's messages, and put the window into each of its model requests."""
 
     _chat: Chat
+    _run: Run
     _recorder: Recorder
     _guards: GuardRunner
     _recovery: Recovery
@@ -164,7 +165,8 @@ class RunHistory(AbstractCapability[Any]):
         if (options := without_input.get()) is not None and self._setup.has_owner_of_run:
             await self._setup.store.run(claim_in_run(Run(self._chat), FRAMEWORK, bool(options.get("instructions"))))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
-        self._recorder = recorder = Recorder(Run(self._chat, metadata=metadata), ctx.run_id, ctx.conversation_id)
+        self._run = Run(self._chat, metadata=metadata)
+        self._recorder = recorder = Recorder(self._run, ctx.run_id, ctx.conversation_id)
         self._guards = GuardRunner(recorder.writer, recorder.changes, recorder.request, self._do)
         self.is_running = True
         self._setup.runs[run_key(ctx)] = self
@@ -405,7 +407,7 @@ class RunHistory(AbstractCapability[Any]):
 
         If the run is cancelled, `work` still runs to its end.
         """
-        with self._outage.shared():
+        with self._outage.shared(), self._run.fenced():
             return await to_the_end(self._setup.store.run(work), self.busy)
 
 

@@ -70,9 +70,9 @@ class Recorder:
             # Read the version before the log, so that `Writer.claim` detects any message appended from now on.
             await self.writer.read_version()
         elif not has_prompt:
-            await self._run.bind_existing(self._run.if_version)
+            await self._run.bind_existing(self._run.begins_at)
             if self._run.is_conditional:
-                # There is no input to store, so begin the reply now. Its `if_version` decides which worker replies.
+                # There is no input to store, so begin the reply now. Its precondition decides which worker replies.
                 await self._run.lock()
         turn = await find_turn(self._chat, self.window.conversation_id, history, has_prompt, has_answers)
         if turn.feedback:

@@ -9,7 +9,7 @@ from .._adapters import events as shared
 from .._adapters.results import StoredCalls
 from .._adapters.run import overtaken, overtakes
 from .._http import ATTEMPTS_MAX, Refused
-from .._http.errors import ignoring
+from .._http.errors import ignoring, ignoring_outdated
 from .._types import Json
 from ._messages import FRAMEWORK
 from ._turn import Turn, has_failed, is_finished, is_user, moved_on
@@ -34,11 +34,8 @@ class Writer:
         self._is_marked = False
 
     async def read_version(self) -> None:
-        with ignoring("not_found"):
-            self.version = (await self._chat.get())["version"]
-        if self.run.belongs_to is None:
-            # The run's history or results may repeat what the conversation contains at this version.
-            self.run.belongs_to = self.version
+        self.version = await self._chat.read_version()
+        self.run.bind_to(self.version)
 
     async def read_window(self) -> None:
         with nullcontext() if self.has_written else ignoring("not_found"):
@@ -48,9 +45,7 @@ class Writer:
         self.window.use(window)
         if self.has_written or self.version is None:
             self.version = window["version"]
-        if self.has_written and self.run.belongs_to is None:
-            # The run had no input to store, so it belongs to the conversation that its model reads.
-            self.run.belongs_to = self.version
+        self.run.bind_to(window["version"])
 
     async def write(self, events: list[Json]) -> None:
         if not events:
@@ -91,8 +86,8 @@ class Writer:
                     await self._save_input(events, self.version if attempt < ATTEMPTS_MAX else None)
                 break
             except Refused as rejection:
-                # After a conflict, read the window and try again: another run may have stored the same input first.
-                if rejection.code not in ("conflict", "moved_on") or attempt == ATTEMPTS_MAX:
+                # Read the window and try again, because another run may have stored the same input first.
+                if rejection.code != "moved_on" or attempt == ATTEMPTS_MAX:
                     raise
                 self.version = None
                 await self.read_window()
@@ -129,21 +124,22 @@ class Writer:
         Returns whether another process has already started their tools.
         """
         conversation = await self._chat.get()
-        await self.run.check_not_cleared(conversation["version"])
+        self.run.bind_to(conversation["version"])
         self.run.calls = StoredCalls(conversation["version"], conversation["last_seq"])
         self._is_marked = bool(conversation["metadata"].get(STARTED) == called_at)
         return self._is_marked
 
     async def mark_started(self, called_at: str) -> None:
         if not self._is_marked:
-            await self._chat.merge_metadata({STARTED: called_at}, await self.run.bind(), touch=False)
+            await self._chat.update(metadata={STARTED: called_at}, touch=False)
         self._is_marked = True
 
     async def release(self) -> bool:
         """Clears `STARTED` and unlocks the conversation. Returns whether queued messages then joined the transcript."""
         try:
             if self._is_marked:
-                await self._chat.update(metadata={STARTED: None}, touch=False)
+                with ignoring("erased"):
+                    await self._chat.update(metadata={STARTED: None}, touch=False)
         finally:
             self.is_claimed = self._is_marked = False
             have_joined = await self.run.unlock()
@@ -162,8 +158,8 @@ class Writer:
         """
         version = self.version if self.run.reply is None and events[0]["role"] == "assistant" else None
         for _ in range(0 if version is None else ATTEMPTS_MAX - 1):
-            with ignoring("conflict"):
-                await self.run.append(events, if_version=version)
+            with ignoring_outdated():
+                await self.run.append(events, if_transcript=version)
                 return
             version = (await self._chat.get())["version"]
             await self._check_not_overtaken()
@@ -194,7 +190,7 @@ class Writer:
         if self.run.if_replying() == "stop" and await self._chat.stop():
             raise moved_on(self._chat)
         if has_failed(last := window[-1]) and self.run.if_replying() != "proceed":
-            self.version = (await self._chat.rewind(last["seq"] - 1, if_version=self.version))["version"]
+            self.version = (await self._chat.rewind(last["seq"] - 1, if_transcript=self.version))["version"]
         # Lock briefly, which raises if the unfinished turn's tools are still running or its reply is still open.
         await self.run.lock(self.version)
         await self.run.unlock()
@@ -209,12 +205,12 @@ class Writer:
                 # it is unchanged, and does not restore a redacted message.
                 await self.run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
             elif events:
-                await self.run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)
+                await self.run.append(events, rewind_to=replaces["seq"] - 1, if_transcript=version)
             else:
                 await self.run.rewind(replaces["seq"] - 1, version)
         elif self.version is None and not self.window.events:
             await self.run.sync(events)
         else:
-            await self.run.append(events, if_version=None if self.is_claimed else version)
+            await self.run.append(events, if_transcript=None if self.is_claimed else version)
         if self.run.reply is not None:
             await self.run.lock()

@@ -79,7 +79,7 @@ class GuardRunner:
             return
         if ctx.prompt is None and self._writer.run.is_conditional:
             # Lock the conversation, by beginning the reply, before the hooks check the queued or appended messages.
-            # Workers compete for the lock with `if_version`, which would fail once the check has edited a message.
+            # Workers compete for the lock with a precondition, which fails once the check has edited a message.
             await self._do(self._writer.run.lock())
         window = (await self._do(self._chat.guess_window()))["messages"]
         found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self._unpassed(turn))
