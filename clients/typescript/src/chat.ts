@@ -4,11 +4,12 @@ import { conversationId, Id } from "./data/ids.js";
 import { digest } from "./data/json.js";
 import { messagesIn, withMessages } from "./data/messages.js";
 import { isFromModel } from "./data/metadata.js";
+import { rejectUnknown } from "./data/options.js";
 import { knownZone, timed } from "./data/times.js";
 import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
 import { Fence, fenced } from "./http/fence.js";
-import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
+import { Owner, OWNER_OPTIONS, OwnerOptions, withoutOwner } from "./http/owner.js";
 import type { TokenOptions } from "./http/token.js";
 import { backoff, isRefused, path, randomId, segment, sleep } from "./http/transport.js";
 import { normalised, staysApart, withInstructions } from "./model-call/instructions.js";
@@ -23,13 +24,13 @@ import {
   RetryQuery,
 } from "./model-call/recovery.js";
 import { stored, throwIfRejected } from "./model-call/responses.js";
-import { estimatorFor, splitRoom } from "./model-call/room.js";
+import { estimatorFor, ROOM_OPTIONS, splitRoom } from "./model-call/room.js";
 import { areRunnable, GivenRequest, watched } from "./model-call/tool-runs.js";
 import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from "./recall/other-chats.js";
 import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall/this-chat.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { readSent, Sent, SentOptions } from "./sent.js";
-import { warnOfIgnored, withDefaults } from "./settings.js";
+import { expectsAuto, SETTINGS, warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
@@ -113,7 +114,8 @@ export interface StopOptions {
 /**
  * The options of `Fastpaca.conversation`. The `Settings` apply only when the conversation is created. If an existing
  * conversation has different settings, it keeps them and a warning is logged: call `update` to change them. The options
- * that describe the model call (`Room`), such as `context_tokens`, apply to every read of the window.
+ * that describe the model call (`Room`), such as `context_tokens`, apply to every read of the window. An unknown
+ * option throws a `TypeError`.
  */
 export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestOptions, "cache_ttl"> {
   /**
@@ -146,6 +148,19 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
   since?: number | undefined;
 }
 
+/** @internal The names of the `ChatOptions`. */
+export const CHAT_OPTIONS = [
+  ...SETTINGS,
+  ...ROOM_OPTIONS,
+  ...OWNER_OPTIONS,
+  "cache_ttl",
+  "format",
+  "summarise",
+  "fallback",
+  "time_zone",
+  "since",
+];
+
 /** A handle for one conversation, which remembers its format and settings. `Fastpaca.conversation` returns one. */
 export class Chat {
   readonly id: string;
@@ -176,6 +191,7 @@ export class Chat {
     id: Id,
     private readonly options: ChatOptions,
   ) {
+    rejectUnknown(options, CHAT_OPTIONS);
     this.id = conversationId(id);
     this.owner = Owner.of(root, id, options);
     this.client = fenced(this.owner?.client ?? root, id, options.since);
@@ -247,7 +263,7 @@ export class Chat {
 
   private async checked<Written extends { created?: boolean }>(write: Promise<Written>): Promise<Written> {
     const written = await write;
-    warnOfIgnored(this.client, this.id, this.settings, this.create, written.created);
+    warnOfIgnored(this.client, this.id, this.settings, expectsAuto(this.options), written.created);
     return written;
   }
 
@@ -480,7 +496,7 @@ export class Chat {
     const [given, query] = splitRoom(options);
     this.room = this.roomWith(given);
     const window = await send({ ...query, ...this.room });
-    warnOfIgnored(this.client, this.id, this.settings, this.create);
+    warnOfIgnored(this.client, this.id, this.settings, expectsAuto(this.options));
     if (window.compaction_due && !this.client.jobs.has(`summary ${this.id}`)) void this.summariseOrWarn();
     return window;
   }

@@ -7,9 +7,9 @@ import { follow } from "./follow.js";
 import { unlessAborted } from "./http/abort.js";
 import { variable, withoutPassword } from "./http/foreign.js";
 import { withUrls } from "./http/links.js";
-import { emptyClaims, Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./http/token.js";
+import { isEmptyClaim, Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./http/token.js";
 import { Credential, eventPath, Http, isRefused, OUTLASTS_OUTAGE, path, randomId } from "./http/transport.js";
-import { listingPath, watchConversations, WatchConversationsOptions } from "./listing.js";
+import { listingPath, onlyOwned, watchConversations, WatchConversationsOptions } from "./listing.js";
 import { readFor } from "./model-call/room.js";
 import { STALE_MAX } from "./summaries.js";
 import type {
@@ -190,7 +190,7 @@ export class Endpoints {
    * page.
    */
   async conversationPage(options: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
-    return this.http.json("GET", listingPath(options));
+    return onlyOwned(await this.http.json("GET", listingPath(options)), options);
   }
 
   /**
@@ -456,10 +456,11 @@ export class Endpoints {
     }
     const unknown = Object.entries(options).filter(([name]) => !TOKEN_OPTIONS.includes(name));
     this.http.warnOfUnknown("token", Object.fromEntries(unknown));
-    const empty = emptyClaims(options).join(" and ");
-    if (empty)
+    if (isEmptyClaim(options, "at_version"))
+      throw new TypeError("`at_version` has no value, so the token would show messages that were not shared");
+    if (isEmptyClaim(options, "fingerprint"))
       this.http.warnOnce(
-        `token got no value for ${empty}. Without both claims, a token may show messages that were not shared.`,
+        "token got no value for fingerprint. After a restore, it may show messages that were not shared.",
       );
     return sign(this.#keyName, this.#key, user, options);
   }

@@ -1,7 +1,10 @@
 // Builds the request for a list of conversations, and watches such a list with long polls.
 
+import { encode } from "./data/json.js";
+import { rejectUnknown } from "./data/options.js";
+import { isOwnedBy, metadataOf } from "./http/owner.js";
 import { confirmed, Http, isRefused, queryString, RESPONSE_MAX_MS, sleep } from "./http/transport.js";
-import type { ConversationPage, ListOptions, SearchOptions } from "./types.js";
+import type { ConversationPage, ListOptions, Metadata, SearchOptions } from "./types.js";
 
 /**
  * The default duration of a long poll. It is below the 60 seconds after which many proxies close a silent connection.
@@ -16,6 +19,10 @@ const LATE_MAX_MS = 10_000;
 const REQUEST_INTERVAL_MS = 500;
 /** The time between two requests when long polls are unavailable, as with servers up to release 0.7.0. */
 const POLL_INTERVAL_MS = 5_000;
+const FILTERS = ["owned_by", "metadata", "metadata_contains", "not_metadata", "prefix", "status", "queue"];
+const LIST_OPTIONS = [...FILTERS, "q", "q_in", "q_versions", "order", "limit", "cursor", "wait", "consistency"];
+/** A page may pass the options of its watch when it loads further pages. */
+const WATCH_OPTIONS = ["signal", "onConnection"];
 
 /** The options of `watchConversations`. You must filter by `queue`, or by a `metadata` key that the server indexes. */
 export interface WatchConversationsOptions extends Omit<ListOptions, keyof SearchOptions | "cursor" | "max_results"> {
@@ -35,19 +42,31 @@ export interface WatchConversationsOptions extends Omit<ListOptions, keyof Searc
   onConnection?: ((isConnected: boolean) => void) | undefined;
 }
 
-export function listingPath({
-  metadata = {},
-  metadata_contains = {},
-  not_metadata = {},
-  ...query
-}: Omit<ListOptions, "max_results"> & { wait?: number }): string {
+export function listingPath(options: Omit<ListOptions, "max_results"> & { wait?: number }): string {
+  rejectUnknown(options, [...LIST_OPTIONS, ...WATCH_OPTIONS]);
+  const { owned_by, metadata = {}, metadata_contains = {}, not_metadata = {}, ...query } = options;
+  const owner = Object.entries(ownerOf(options)).map(([key, value]) => [
+    key,
+    typeof value === "string" ? value : encode(value),
+  ]);
   if (query.prefix === null) throw new TypeError("`prefix` must be a string, not null");
   const filters = [
+    prefixed("metadata.", Object.fromEntries(owner)),
     prefixed("metadata.", metadata),
     prefixed("metadata.", metadata_contains),
     prefixed("not.metadata.", not_metadata),
   ];
   return `/v1/conversations${queryString(query, ...filters)}`;
+}
+
+function ownerOf(options: Pick<ListOptions, "owned_by">): Metadata {
+  return "owned_by" in options ? metadataOf("owned_by", options.owned_by) : {};
+}
+
+/** Compares owners as a handle does. The server's filter is wider: for example, it takes "42" for 42. */
+export function onlyOwned(page: ConversationPage, options: Pick<ListOptions, "owned_by">): ConversationPage {
+  const owner = ownerOf(options);
+  return { ...page, conversations: page.conversations.filter((listed) => isOwnedBy(owner, listed)) };
 }
 
 /**
@@ -103,6 +122,7 @@ export async function* watchConversations(
     }
     failures = 0;
     report(true);
+    page &&= onlyOwned(page, filters);
     if (page && contentOf(page) !== shown) {
       shown = contentOf(page);
       yield page;

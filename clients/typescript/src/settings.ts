@@ -4,7 +4,7 @@
 import { encode } from "./data/json.js";
 import type { Endpoints } from "./endpoints.js";
 import { path, RetryBudget } from "./http/transport.js";
-import type { Conversation, Settings } from "./types.js";
+import type { Conversation, Room, Settings } from "./types.js";
 
 /**
  * The maximum size of `client.checked`, the set that records whose settings were already compared with the server's.
@@ -19,12 +19,11 @@ const ONCE: RetryBudget = { totalMs: 0, attemptMs: 5_000 };
 /** The policy of a conversation that was created without one. */
 const SERVERS_POLICY = { strategy: "last_n", config: { limit: 400 } };
 
-/**
- * Returns a new conversation's settings. With `context_tokens`, the budget defaults to that size, and the policy to
- * `auto`.
- */
+/** The names of the `Settings`. */
+export const SETTINGS = ["token_budget", "trigger_ratio", "policy", "metadata", "expires_in_seconds", "expires_at"];
+
+/** Returns a new conversation's settings. The policy defaults to `auto`, and the budget to `context_tokens`. */
 export function withDefaults(settings: Settings, context_tokens?: number): Settings {
-  if (context_tokens === undefined) return settings;
   return { ...settings, token_budget: settings.token_budget ?? context_tokens, policy: settings.policy ?? "auto" };
 }
 
@@ -56,42 +55,43 @@ export function missingMetadata({ metadata = {} }: Settings, conversation: Conve
   return Object.entries(metadata).filter(([key, value]) => value != null && !Object.hasOwn(conversation.metadata, key));
 }
 
+/** Whether the application fits its requests to a model's context, and leaves the policy to this package. */
+export function expectsAuto({ policy, context_tokens }: Settings & Pick<Room, "context_tokens">): boolean {
+  return policy === undefined && context_tokens !== undefined;
+}
+
 /**
- * Warns if `withDefaults` has chosen the policy `auto`, but the conversation was created without it, and so has the
- * server's default. Any other policy was set on purpose.
+ * Warns if the conversation has the server's default policy, because neither a handle nor `turn` has created it. Any
+ * other policy was set on purpose.
  */
 export function warnOfDefaultPolicy(client: Endpoints, { policy }: Conversation): void {
   if (!has(SERVERS_POLICY, policy)) return;
   client.http.warnOnce(
-    "a conversation was created without `context_tokens`, so it has the policy `last_n` instead of `auto`. It " +
-      "misses the prompt cache, and forgets its first message once it is long. Create conversations with the " +
-      'settings of their turns, and change existing ones with update({ policy: "auto" }). Pass `policy` to keep it.',
+    "a conversation has the server's default policy, `last_n`, instead of `auto`. It misses the prompt cache, and " +
+      'forgets its first message once it is long. Change it with update({ policy: "auto" }), or pass `policy` to keep it.',
   );
 }
 
 /**
  * Warns if a handle's settings have no effect, because the conversation already exists with other settings. The check
  * runs in the background, and is skipped if `client.checked` shows that these settings were already compared.
- *
- * @param create The handle's `settings` with the defaults of `withDefaults`.
  */
 export function warnOfIgnored(
   client: Endpoints,
   id: string,
   settings: Settings,
-  create: Settings,
+  checksPolicy: boolean,
   isNew = false,
 ): void {
-  const expectsAuto = create.policy !== settings.policy;
-  const key = encode([id, settings, expectsAuto]);
-  if ((Object.keys(settings).length === 0 && !expectsAuto) || client.checked.has(key)) return;
+  const key = encode([id, settings, checksPolicy]);
+  if ((Object.keys(settings).length === 0 && !checksPolicy) || client.checked.has(key)) return;
   if (client.checked.size === CHECKED_MAX) client.checked.clear();
   client.checked.add(key);
   if (isNew) return;
   const compared = client.http.json<Conversation>("GET", path(id), undefined, { patience: ONCE }).then(
     (conversation) => {
       warnOfDifferences(client, settings, conversation);
-      if (expectsAuto) warnOfDefaultPolicy(client, conversation);
+      if (checksPolicy) warnOfDefaultPolicy(client, conversation);
     },
     () => client.checked.delete(key),
   );

@@ -269,8 +269,8 @@ export interface Settings {
   trigger_ratio?: number | undefined;
   /**
    * The rule that selects which messages a model receives. If omitted, an existing conversation keeps its policy. A new
-   * conversation uses `last_n` (up to 400 of the newest messages), or `auto` if you pass `context_tokens` to
-   * `conversation()` or `turn`.
+   * conversation uses `auto` if a `Chat` or `turn` creates it, and otherwise the server's `last_n` (up to 400 of the
+   * newest messages).
    */
   policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
   /**
@@ -393,6 +393,11 @@ export interface ListOptions extends SearchOptions {
    * which your application should now begin a reply. By default, the list is not filtered by queue state.
    */
   queue?: QueueState | undefined;
+  /**
+   * Lists only the conversations that a handle with this `owned_by` could open. A missing or empty value throws a
+   * `TypeError`. By default, the conversations of all owners are listed.
+   */
+  owned_by?: Metadata;
   /** Lists only conversations whose metadata contains all of these values. By default, no such filter applies. */
   metadata?: MetadataFilter | undefined;
   /**

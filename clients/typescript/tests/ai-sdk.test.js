@@ -203,7 +203,8 @@ for (const how of ["a stop", "the next message"]) {
 }
 
 test("a user message that exceeds the budget leaves no reply open", async () => {
-  await assert.rejects(post("huge", user("u1", "word ".repeat(500)), says("No"), {}, { token_budget: 100 }), {
+  const settings = { token_budget: 100, policy: "last_n" };
+  await assert.rejects(post("huge", user("u1", "word ".repeat(500)), says("No"), {}, settings), {
     code: "over_budget",
   });
   assert.equal((await resume(fp, "huge")).status, 204);

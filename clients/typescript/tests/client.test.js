@@ -116,6 +116,7 @@ test("summaries are written in the background, and reach every format with the i
   const chat = fp.conversation("summed", {
     format: "openai-chat",
     token_budget: 400,
+    policy: "last_n",
     summarise: (prompt) => (prompts.push(prompt), "GIST"),
   });
   for (let turn = 1; turn <= 12; turn++)
@@ -196,7 +197,7 @@ test("an option that has no effect is a warning", async (t) => {
     await client.conversation("settled", { token_budget, policy: { strategy: "last_n" } }).append(user("Hello"));
   await client.close();
   await client.conversation("settled").watch({ latest: 1 }).next();
-  await client.conversation("misspelt", { budget: 5 }).append(user("Hello"));
+  await client.put("misspelt", { budget: 5 });
   const warnings = warn.mock.calls.map((call) => call.arguments[0]);
   assert.equal(warnings.length, 4, warnings.join("\n"));
   assert.match(warnings.join("\n"), /keyname\n.*given token_budget\..*\n.*latest\n.*budget/);

@@ -160,7 +160,7 @@ test("a probe is retried after an outage, but not after the function's own error
 
 test("no worker repeats a probe that has got no verdict", async (t) => {
   t.mock.method(console, "warn", () => {});
-  const chat = await begun({ format: "openai-chat" });
+  const chat = await begun({ format: "openai-chat", policy: "last_n" });
   const errors = [Object.assign(new Error("E17"), { status: 413 }), undefined, new Error("Own")];
   const areWhole = [];
   const call = (request) => {
@@ -193,7 +193,7 @@ test("only a read whose call can be retried allows probes, also within a turn", 
 
 test("a reply that reads its request twice still sends its probe", async (t) => {
   t.mock.method(console, "warn", () => {});
-  const chat = await begun({ format: "openai-chat" });
+  const chat = await begun({ format: "openai-chat", policy: "last_n" });
   const isWhole = (request) => JSON.stringify(request).includes("Yes. Yes.");
   const tooLarge = Object.assign(new Error("E17"), { status: 413 });
   await chat.append([assistant("Yes. ".repeat(200)), user("Three")]);

@@ -130,7 +130,7 @@ test("a turn fits the steps of its run, and stores a bill that no page sees or s
   );
 });
 
-test("a chat that was created without a context size, and so keeps the server's policy, is reported once", async (t) => {
+test("a chat that has the server's default policy is reported once", async (t) => {
   const logged = warnings(t);
   const context_tokens = 8_000;
   const message = { id: "m", role: "user", parts: [{ type: "text", text: "Hello" }] };
@@ -146,13 +146,13 @@ test("a chat that was created without a context size, and so keeps the server's 
       [{}, { context_tokens }, 1],
       [{}, {}, 0],
       [{}, { context_tokens, policy: "last_n" }, 0],
-      [{ context_tokens }, { context_tokens }, 0],
+      [{ policy: "auto" }, { context_tokens }, 0],
       [{ policy: { strategy: "last_n", config: { limit: 20 } } }, { context_tokens }, 0],
     ]) {
       const client = new Fastpaca(fp.url, KEY);
       const before = logged().length;
       for (const id of [crypto.randomUUID(), crypto.randomUUID()]) {
-        await fp.conversation(id, created).update({ metadata: { title: "New chat" }, create: true });
+        await fp.create(id, created);
         await use(client, id, options);
       }
       await client.close();
@@ -162,5 +162,20 @@ test("a chat that was created without a context size, and so keeps the server's 
           .match(/instead of `auto`/g) ?? [];
       assert.equal(found.length, count, JSON.stringify([name, created, options]));
     }
+  }
+});
+
+test("without a context size, a long chat keeps its first message and marks the gap", async () => {
+  const [appended, cleared, turned] = Array.from({ length: 3 }, () =>
+    fp.conversation(crypto.randomUUID(), { format: "openai-chat" }),
+  );
+  await cleared.clear();
+  const message = { id: "m", role: "user", parts: [{ type: "text", text: "The task" }] };
+  const { save, done } = await turn(fp, { id: turned.id, message });
+  await Promise.all([all(save(ReadableStream.from([]))), done]);
+  for (const chat of [appended, cleared]) await chat.append(user("The task"));
+  for (const chat of [appended, cleared, turned]) {
+    await chat.append([...turns(100), user("And now?")]);
+    assert.match(JSON.stringify(await chat.request()), /The task.*omitted/);
   }
 });

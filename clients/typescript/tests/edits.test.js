@@ -8,7 +8,7 @@ import { all, assistant, collect, fp, KEY, proxy, textOf, until, user } from "./
 test("an edit keeps the later messages, and a removal takes the result along", async () => {
   const call = { type: "tool_use", id: "c", name: "stock", input: {} };
   const result = user([{ type: "tool_result", tool_use_id: "c", content: "41" }]);
-  const chat = fp.conversation("edited", { format: "anthropic" });
+  const chat = fp.conversation("edited", { format: "anthropic", policy: "last_n" });
   await chat.append(user("Is A-91 in stock?"), { ...assistant([call]), id: "m" }, result, user("And B-7?"));
   assert.deepEqual(await chat.edit(1, user("Is A-19 in stock?")), { version: 11, seq: 5, changed: true });
   assert.deepEqual((await chat.request()).messages, [

@@ -314,7 +314,7 @@ for (const [where, setup] of Object.entries({
   test(`summaries reach the model together with the instructions of ${where}`, async () => {
     const { app, page } = await open([], {
       ...setup,
-      options: { token_budget: 400, summarise: () => "GIST", ...setup.options },
+      options: { token_budget: 400, policy: "last_n", summarise: () => "GIST", ...setup.options },
     });
     for (let number = 1; number <= 6; number++) {
       await page.ask(`Question ${number}. ${"Why? ".repeat(60)}`);

@@ -6,6 +6,7 @@ import { createServer } from "node:http";
 import { test } from "node:test";
 
 import { Fastpaca } from "fastpaca";
+import * as adapter from "fastpaca/ai-sdk";
 
 import { all, assistant, fp, KEY, user } from "./support.js";
 
@@ -57,14 +58,50 @@ test("numbers are IDs, and null is a value of a filter", async () => {
   );
 });
 
-test("a share token warns of empty claims", async (t) => {
+test("a share token needs its version, and warns of an empty fingerprint", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const chat = new Fastpaca(fp.url, KEY, { keyName: "key" }).conversation("shared");
   await chat.token("ana");
   await chat.token("ana", { at_version: 0, fingerprint: "f" });
-  await chat.token("ana", { at_version: undefined, fingerprint: "" });
+  for (const at_version of [undefined, null, ""]) await assert.rejects(chat.token("ana", { at_version }), TypeError);
+  await chat.token("ana", { at_version: 0, fingerprint: "" });
   assert.equal(warn.mock.callCount(), 1);
-  assert.match(warn.mock.calls[0].arguments[0], /at_version and fingerprint/);
+  assert.match(warn.mock.calls[0].arguments[0], /no value for fingerprint/);
+});
+
+test("a misspelt option is rejected before anything is sent", async (t) => {
+  const fetch = t.mock.method(globalThis, "fetch");
+  const body = { id: "a", message: { id: "m", role: "user", parts: [{ type: "text", text: "Hello" }] } };
+  for (const call of [
+    (options) => fp.conversation("a", options),
+    (options) => all(fp.conversations(options)),
+    (options) => fp.search("word", options),
+    (options) => fp.watchConversations(options).next(),
+    (options) => adapter.turn(fp, body, options),
+    (options) => adapter.enqueue(fp, body, options),
+    (options) => adapter.history(fp, "a", options),
+    (options) => adapter.branches(fp, "a", options),
+    (options) => adapter.resume(fp, "a", 0, "", options),
+    (options) => adapter.serveChat(fp, "a", new Request("http://localhost"), options),
+    (options) => adapter.recallTool(fp, "a", options),
+    (options) => adapter.recallOthersTool(fp, "a", { others: { user: "ben" }, ...options }),
+  ]) {
+    await assert.rejects(async () => call({ ownedBy: { user: "ben" } }), /`ownedBy`: did you mean `owned_by`/);
+    await assert.rejects(async () => call({ owner: undefined }), /unknown option `owner`/);
+  }
+  assert.equal(fetch.mock.callCount(), 0);
+});
+
+test("a listing with an owner has the conversations that a handle could open", async () => {
+  const owners = ["42", 42, ["42"], ["42", "43"], { id: "42" }, true];
+  for (const [at, user] of owners.entries()) await fp.put(`owners/${at}`, { metadata: { user } });
+  const listed = (user) => all(fp.conversations({ prefix: "owners/", owned_by: { user } }));
+  for (const [at, user] of owners.entries())
+    assert.deepEqual(
+      (await listed(user)).map(({ id }) => id),
+      [`owners/${at}`],
+    );
+  await assert.rejects(listed(undefined), TypeError);
 });
 
 test("only the owner reaches a conversation", async () => {

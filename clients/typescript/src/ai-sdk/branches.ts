@@ -42,7 +42,8 @@ export async function branches<Message = any>(
   id: string,
   { media, ...rest }: Pick<ShowOptions, "media"> & OwnerOptions = {},
 ): Promise<Branches<Message>> {
-  client = owned(client, id, rest);
+  // As the `load` of `serveChat`, this function is given a range, but always loads the whole chat.
+  client = owned(client, id, rest, ["limit", "cursor", "from_seq"]);
   const nodes = new Map<string, Node>();
   /**
    * Maps the first seq of each unread branch to its parent message's ID. The loop over this map also visits the entries

@@ -86,7 +86,7 @@ export async function history<Message = any>(
   given: HistoryOptions = {},
 ): Promise<History<Message>> {
   const { from_seq = 1, ...options } = withoutOwner(given);
-  client = owned(client, id, given);
+  client = owned(client, id, given, ["limit", "cursor", "from_seq", "versions", "branch", "media"]);
   try {
     const { version, history, queued, due } = await stateOf(client, id);
     const { events, cursor = from_seq } = await readEvents(client, id, from_seq, options);

@@ -8,7 +8,7 @@ import { estimatorFor } from "../model-call/room.js";
 import { invalid, newUserMessage } from "./message.js";
 import { nameOf } from "./room.js";
 import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
-import type { TurnOptions } from "./turn.js";
+import { TURN_OPTIONS, TurnOptions } from "./turn.js";
 
 /**
  * The metadata keys that are reserved for the Python adapters, and that a browser may not set. An adapter would assume
@@ -42,7 +42,8 @@ export async function enqueue(
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);
   const estimator = estimatorFor(nameOf(model));
-  client = owned(client, body.id, rest);
+  // A route may pass the same options to `turn` and to this function.
+  client = owned(client, body.id, rest, TURN_OPTIONS);
   // Bind the append to the chat as it is now, so that a retry cannot store the message again after a clear.
   const { version } = await client.get(body.id);
   const append = { format: "ai-sdk", if_replying: "queue", estimator } as const;

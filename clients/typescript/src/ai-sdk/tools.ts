@@ -16,7 +16,7 @@ const TOOLS = Symbol.for("fastpaca.tools");
  * `recall_conversation`, because the placeholders for omitted messages use that name.
  */
 export function recallTool(client: Fastpaca, id: string, options: RecallOptions & OwnerOptions = {}): any {
-  const chat = owned(client, id, options).conversation(id, { format: "ai-sdk" });
+  const chat = owned(client, id, options, ["max_tokens", "converted"]).conversation(id, { format: "ai-sdk" });
   const execute = (input: unknown, call?: { [TOOLS]?: Tools }) =>
     chat.recall(input, { converted: converting(call?.[TOOLS]).converted?.split(","), ...options });
   return { ...chat.recallTool(), execute };

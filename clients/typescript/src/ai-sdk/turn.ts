@@ -1,14 +1,15 @@
 // Handles one request of `useChat`: stores the browser's message, builds the model's request, and begins the reply.
 
-import type { ChatOptions } from "../chat.js";
+import { CHAT_OPTIONS, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
+import { rejectUnknown } from "../data/options.js";
 import { knownZone } from "../data/times.js";
 import { Fence, fenced } from "../http/fence.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
 import { Others } from "../recall/other-chats.js";
-import { differences, missingMetadata, warnOfDefaultPolicy, withDefaults } from "../settings.js";
+import { differences, expectsAuto, missingMetadata, warnOfDefaultPolicy, withDefaults } from "../settings.js";
 import type { Conversation, Instructions, Metadata, RequestOptions, Room, Settings } from "../types.js";
 import { Excerpts } from "./excerpts.js";
 import { ConvertDataPart, invalid } from "./message.js";
@@ -33,7 +34,7 @@ const ATTEMPTS_MAX = 8;
 export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format" | keyof Room> {
   /**
    * The size of the model's context, in tokens. The request of every model call is shortened to fit this size. For a
-   * new chat, `token_budget` then defaults to this size, and `policy` to `auto`. If omitted, only the chat's own token
+   * new chat, `token_budget` then defaults to this size. If omitted, only the chat's own token
    * budget applies, and it limits only the stored messages, not the instructions, the tools or the reply's own steps.
    */
   context_tokens?: number | undefined;
@@ -140,6 +141,21 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   batch_ms?: number | undefined;
 }
 
+/** @internal The names of the `TurnOptions`. */
+export const TURN_OPTIONS = [
+  ...CHAT_OPTIONS.filter((name) => !["format", "tool_choice", "output_schema"].includes(name)),
+  "agent",
+  "prepareStep",
+  "onStart",
+  "activeTools",
+  "if_replying",
+  "rewind",
+  "convertDataPart",
+  "generateMessageId",
+  "idle_seconds",
+  "batch_ms",
+];
+
 /** The result of `turn`: the model's request, and the function that stores its reply. */
 export interface Turn<T extends Tools | undefined = undefined> {
   /**
@@ -192,6 +208,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   body: TurnBody,
   options: TurnOptions<T> = {},
 ): Promise<Turn<T>> {
+  rejectUnknown(options, TURN_OPTIONS);
   const { agent, context_tokens, output_tokens, instructions, cache_ttl, fallback, onStart, ...more } = options;
   const { family, old_reasoning, ...given } = withoutOwner(more);
   const {
@@ -251,7 +268,7 @@ export async function turn<T extends Tools | undefined = undefined>(
     if (conversation) {
       bindToExisting(conversation.version);
       await applySettings(client, settings, conversation);
-      if (create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
+      if (expectsAuto({ ...settings, context_tokens })) warnOfDefaultPolicy(client, conversation);
     }
     const wasOvertaken = end !== undefined && end.version !== conversation?.version;
     client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });

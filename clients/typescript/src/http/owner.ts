@@ -6,12 +6,16 @@
 
 import { Id, isMissing } from "../data/ids.js";
 import { encode, isEqual } from "../data/json.js";
+import { rejectUnknown } from "../data/options.js";
 import type { Conversation, Metadata, Settings, Synced } from "../types.js";
 import { sendingThrough, sinceIn, withSince } from "./fence.js";
 import { Http, isRefused, path, Refused, wasResent } from "./transport.js";
 
 /** Makes a request fail if the conversation exists, since another user may have just created it. */
 const IF_MISSING = { headers: { "if-none-match": "*" } };
+
+/** @internal */
+export const OWNER_OPTIONS = ["owned_by", "others", "others_except"];
 
 export interface OwnerOptions {
   /**
@@ -101,7 +105,7 @@ export class Owner<Client extends { http: Http }> {
   }
 
   private verify(conversation: Conversation): number {
-    if (!Object.entries(this.metadata).every(([key, value]) => isEqual(value, conversation.metadata[key])))
+    if (!isOwnedBy(this.metadata, conversation))
       throw new Refused(403, "not_owner", `"${conversation.id}" has another owner than \`owned_by\``);
     return (this.checkedAt = conversation.version);
   }
@@ -176,8 +180,17 @@ export class Owner<Client extends { http: Http }> {
   }
 }
 
-/** @internal Returns a client that checks `owned_by` before its first request, if `owned_by` or `others` is set. */
-export function owned<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Client {
+/**
+ * @internal Returns a client that checks the owner, if `owned_by` or `others` is set. Throws if `options` has a name that
+ * is neither an owner's option nor in `known`.
+ */
+export function owned<Client extends { http: Http }>(
+  client: Client,
+  id: Id,
+  options: OwnerOptions,
+  known: readonly string[] = [],
+): Client {
+  rejectUnknown(options, [...OWNER_OPTIONS, ...known]);
   return Owner.of(client, id, options)?.client ?? client;
 }
 
@@ -202,7 +215,11 @@ export function scopeOf(option: string, given: unknown): Metadata {
   return scope;
 }
 
-function metadataOf(option: string, given: unknown): Metadata {
+export function isOwnedBy(owner: Metadata, { metadata }: Pick<Conversation, "metadata">): boolean {
+  return Object.entries(owner).every(([key, value]) => isEqual(value, metadata[key]));
+}
+
+export function metadataOf(option: string, given: unknown): Metadata {
   // Reject empty values, such as an undefined user ID. All users with an empty value would count as the same owner.
   if (typeof given !== "object" || Array.isArray(given) || isEmpty(given))
     throw new TypeError(`\`${option}\` needs metadata without missing or empty values, such as { user: "42" }`);

@@ -27,7 +27,7 @@ export interface TokenOptions {
   follow_seconds?: number | undefined;
   /**
    * Makes a share token, which can only read and search one conversation's transcript as it was at this version. Cannot
-   * be combined with `prefix`. By default, a token sees later changes too.
+   * be combined with `prefix`. An empty value throws a `TypeError`. By default, a token sees later changes too.
    */
   at_version?: number | undefined;
   /**
@@ -66,9 +66,9 @@ export const TOKEN_OPTIONS = [
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");
 
-/** Returns which of the options `at_version` and `fingerprint` were passed, but as `undefined`, `null` or "". */
-export function emptyClaims(options: TokenOptions): string[] {
-  return (["at_version", "fingerprint"] as const).filter((name) => name in options && (options[name] ?? "") === "");
+/** Whether an option was passed, but as `undefined`, `null` or "". */
+export function isEmptyClaim(options: TokenOptions, name: keyof TokenOptions): boolean {
+  return name in options && (options[name] ?? "") === "";
 }
 
 export async function sign(

@@ -5,7 +5,8 @@ import { digest } from "../data/json.js";
 import { Http, path } from "../http/transport.js";
 import type { Room } from "../types.js";
 
-const FIELDS = [
+/** The names of the options in `Room`. */
+export const ROOM_OPTIONS = [
   "model",
   "family",
   "old_reasoning",
@@ -28,8 +29,11 @@ const FAMILY = /(claude|gemini)-[a-z0-9.-]+/;
  */
 export function splitRoom<Options extends Room>(options: Options): [Room, Omit<Options, keyof Room>] {
   const entries = Object.entries(options);
-  const room = entries.filter(([name, value]) => FIELDS.includes(name) && value !== undefined);
-  return [Object.fromEntries(room), Object.fromEntries(entries.filter(([name]) => !FIELDS.includes(name))) as Options];
+  const room = entries.filter(([name, value]) => ROOM_OPTIONS.includes(name) && value !== undefined);
+  return [
+    Object.fromEntries(room),
+    Object.fromEntries(entries.filter(([name]) => !ROOM_OPTIONS.includes(name))) as Options,
+  ];
 }
 
 export function readFor<T>(

@@ -40,7 +40,7 @@ assert.deepEqual(await Promise.all(["cleared", "deleted", "failed", "renamed"].m
   { todo: "done", title: "Mine" },
 ]);
 assert.equal(errors.callCount(), 1);
-assert.equal((await backend.get(id)).token_budget, settings.context_tokens);
+assert.equal((await backend.get(id)).policy?.strategy, "auto");
 
 getToken = () => tokenFor(userId);
 const stop = watchChats(userId, (chats) => show(chats));
