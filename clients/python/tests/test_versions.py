@@ -71,7 +71,7 @@ BREAKS = [
     ("langchain", "langchain.agents.middleware.SummarizationMiddleware._build_new_messages", lambda *_: []),
     ("langchain", "langgraph.pregel._algo.CONFIG_KEY_CHECKPOINT_MAP", "parents"),
     ("langgraph", "langgraph.pregel._loop.CONFIG_KEY_CHECKPOINT_MAP", "parents"),
-    ("langgraph", "langgraph.pregel._runner.CONFIG_KEY_CALL", "call"),
+    ("langgraph", "langgraph.pregel.main.RunControl", lambda: None),
     ("langgraph", "langgraph.checkpoint.serde.types._DeltaSnapshot._fields", ("value", "count")),
     ("openai-agents", "agents.RunState._model_responses", property(lambda _: [], lambda *_: None)),
     ("openai-agents", "agents.RunState._reasoning_item_id_policy", property(lambda _: None, lambda *_: None)),
