@@ -402,6 +402,33 @@ async def test_other_formats_are_translated_and_shortened(async_fastpaca, fastpa
     assert brief(await session.get_items(5))[0] == "Seven." and len(await session.history()) == 8
 
 
+@pytest.mark.parametrize("token_budget", [100_000, 1_000], ids=["whole", "cut"])
+async def test_a_group_chat_is_translated_in_few_requests(fastpaca, proxy, monkeypatch, token_budget):
+    async def read():
+        requests = []
+        proxy.fault = requests.append
+        items = await FastpacaSession("chat", fastpaca).get_items()
+        return items, sum("/transcript" in request for request in requests)
+
+    chat = fastpaca.conversation("chat", "openai-chat", token_budget=token_budget)
+    for number in range(40):
+        chat.append({"role": "user", "name": "Ana", "content": f"Idea {number}.{LONG}"})
+        if number % 4 == 0:
+            call = {"id": f"call_{number}", "type": "function", "function": {"name": "look", "arguments": "{}"}}
+            chat.append({"role": "assistant", "tool_calls": [call]})
+            chat.append({"role": "tool", "tool_call_id": call["id"], "content": "Found."})
+            chat.append({"role": "user", "name": "Noor", "content": "And?"})
+        if number % 3 == 0:
+            chat.note("typing", number)
+        reply = assistant_message(f"Noted {number}.").model_dump(exclude_none=True) | {"id": f"msg_{number}"}
+        chat.append(reply, format="openai-responses")
+    fastpaca.url = proxy.url
+    items, count = await read()
+    monkeypatch.setattr("fastpaca.openai_agents._translation.SEPARATE_READS_MAX", 100)
+    separate_items, separate_count = await read()
+    assert items == separate_items and "Idea 39." in str(items) and count <= 2 < separate_count
+
+
 async def test_encrypted_items_come_back_whatever_the_budget(async_fastpaca):
     # What `EncryptedSession` stores. It needs a package that the SDK does not install.
     items = [{"__enc__": 1, "v": 1, "kid": "hkdf-v1", "payload": f"{number}{LONG}"} for number in range(9)]

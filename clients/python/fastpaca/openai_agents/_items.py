@@ -20,6 +20,7 @@ from .._data.cache import derived
 from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused
 from .._types import Json
+from ._translation import translations, user_positions
 
 # Pairs of an event and its item. The event is `None` for an "interrupted" result that is not stored, and for an item
 # that the server has translated from another format. A translated user message keeps its event if it needs a
@@ -207,11 +208,12 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
     """Converts events into items, each with its event. Later reads share the items, so do not change them."""
     calls: dict[str, str] = {}
     found: Found = []
-    for group in groups(events):
+    grouped = list(groups(events))
+    foreign = [group for group in grouped if any(derived(event, is_foreign) for event in group)]
+    translated = await translations(chat, events, foreign)
+    for group in grouped:
         if any(derived(event, is_foreign) for event in group):
-            query = {"format": "openai-responses", "from_seq": group[0]["seq"], "to_seq": group[-1]["seq"]}
-            translated = await chat.read("transcript", **query)
-            found += with_timed_events(group, translated["request"]["input"])
+            found += with_timed_events(group, translated[group[0]["seq"]])
             continue
         for event in group:
             if is_rewritten(event):
@@ -232,11 +234,7 @@ def with_timed_events(events: list[Json], translated: list[Json]) -> Found:
 
     All other items are paired with `None`, as is every item if the translation has changed the number of user messages.
     """
-    sent = [event for event in events if is_user(event) and (text_of(event["parts"]) or not has_results(event))]
-    positions = [at for at, item in enumerate(translated) if is_user(item)]
-    timed = {}
-    if len(sent) == len(positions):
-        timed = {at: event for at, event in zip(positions, sent, strict=True) if time_line(event)}
+    timed = {at: event for event, at in user_positions(events, translated) if time_line(event)}
     return [(timed.get(at), item) for at, item in enumerate(translated)]
 
 
