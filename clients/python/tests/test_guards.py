@@ -105,6 +105,7 @@ async def test_only_the_log_has_the_original_of_a_masked_result(fastpaca, chat, 
         shared = str(list(guest.events("chat")))
     assert "Card ***" in shared and "secret" not in shared + chat.recall({"q": "card"}) + chat.recall({"seq": 3})
     assert ("secret1" in str(list(chat.events()))) == ("as event 3" in caplog.text) == (not redacts)
+    assert redacts or not any("versions" in event for event in chat.events(include_taken_back=False, versions=True))
     await app.run("Thanks.")
     assert "Card ***" in str(texts(chat)) and "Card ***" in world.requests.read_text().splitlines()[-1]
 
