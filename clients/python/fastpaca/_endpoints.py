@@ -20,7 +20,7 @@ from ._data.ids import Id, conversation_id
 from ._data.messages import annotated, has_result, is_marker
 from ._http import ATTEMPTS_MAX, Http, Refused, links, path, patient, present, tokens
 from ._http.errors import ignoring
-from ._http.pages import PAGE_MAX, full_page, list_query
+from ._http.pages import PAGE_MAX, full_page, list_query, only_owned
 from ._http.transport import Received, node_urls, pause
 from ._http.watch import changed_pages
 from ._model_call import budget
@@ -206,9 +206,11 @@ class Client:
         if (conversation is None) == (prefix is None):
             raise ValueError("a token needs either `conversation` or `prefix`")
         share = {"at_version": at_version, "fingerprint": fingerprint}
-        if empty := " and ".join(f"`{name}`" for name, value in share.items() if value in (None, "")):
-            risk = "Without both claims, a token may show messages that were not shared."
-            self._http.warn_once(empty, f"token() got no value for {empty}. {risk}")
+        if at_version is None or str(at_version) == "":
+            raise ValueError("`at_version` has no value. Without it, the token would also show later messages")
+        if fingerprint in (None, ""):
+            risk = "After a restore or an import, the token may show messages that were not shared."
+            self._http.warn_once("fingerprint", f"token() got no value for `fingerprint`. {risk}")
         share = present(**{name: value for name, value in share.items() if value is not OMITTED})
         if "at_version" in share and conversation is None:
             raise ValueError("a share token needs `conversation`")
@@ -261,9 +263,10 @@ class Endpoints(Client):
             page = await self._http.json("GET", "/v1/conversations", q=q, **query)
             if page.get("trimmed"):
                 self._http.warn_once("trimmed", "Some archived messages were not searched. search() reports this.")
-            for conversation in page["conversations"][:left]:
+            found = only_owned(page["conversations"], options)
+            for conversation in found[:left]:
                 yield conversation
-            left -= len(page["conversations"])
+            left -= len(found)
             if page["next_cursor"] is None:
                 return
             query["cursor"] = page["next_cursor"]
@@ -274,7 +277,7 @@ class Endpoints(Client):
         For the next page, pass the same filters, and the result's `next_cursor` as `cursor`.
         """
         page = await full_page(self._http, "/v1/conversations", "conversations", list_query(options))
-        return {"conversations": page["conversations"], "next_cursor": page["next_cursor"]}
+        return {"conversations": only_owned(page["conversations"], options), "next_cursor": page["next_cursor"]}
 
     async def watch_conversations(
         self, /, *, wait: int = 55, **filters: Unpack[ListFilters]
@@ -299,7 +302,7 @@ class Endpoints(Client):
             raise ValueError(f"`wait` must be from 1 to 60 seconds, not {wait!r}")
         async with aclosing(changed_pages(self._http, {"order": "updated"} | list_query(filters), wait)) as pages:
             async for page in pages:
-                yield page
+                yield page | {"conversations": only_owned(page["conversations"], filters)}
 
     async def search(self, /, q: str, **options: Unpack[ListQuery]) -> FoundConversations:
         """Returns one page of the conversations that match the search terms `q` and the filters, newest first.
@@ -307,7 +310,8 @@ class Endpoints(Client):
         Each conversation has a `hit` that shows the match.
         """
         query = list_query(options) | {"q": q}
-        return cast(FoundConversations, await full_page(self._http, "/v1/conversations", "conversations", query))
+        page = await full_page(self._http, "/v1/conversations", "conversations", query)
+        return cast(FoundConversations, page | {"conversations": only_owned(page["conversations"], options)})
 
     async def put(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation, or changes only the settings that you pass. `metadata` replaces all metadata."""

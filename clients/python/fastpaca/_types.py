@@ -532,6 +532,10 @@ class ListFilters(Freshness, total=False):
     """Lists only conversations that have all of these metadata values, such as `{"user": "42"}`. A stored list matches
     if the value is among its first 64 elements. By default, any metadata matches."""
 
+    owned_by: Mapping[str, Any]
+    """Lists only this owner's conversations, such as `{"user": "42"}`. The values are compared as by a handle, and a
+    missing or empty one raises `ValueError`. By default, the conversations of all owners are listed."""
+
     not_metadata: Mapping[str, Any] | None
     """Leaves out conversations that have any of these metadata values, such as `{"archived": True}`. By default, none
     is left out."""

@@ -133,11 +133,24 @@ def test_a_missing_id_or_prefix_is_rejected(fastpaca):
 
 
 @pytest.mark.parametrize("option", ["owned_by", "others"])
-def test_pydantic_ai_warns_if_messages_cannot_know_the_owner(fastpaca, caplog, option):
+def test_pydantic_ai_returns_no_messages_unless_it_knows_the_owner(fastpaca, option):
     history = FastpacaHistory(fastpaca, **{option: lambda ctx: ctx.deps})
     Agent(TestModel(), capabilities=[history]).run_sync("Hello", conversation_id="chat", deps={"user": "ana"})
-    assert history.messages_sync("chat", owned_by={"user": "ana"}) and not caplog.text
-    assert history.messages_sync("chat") and "messages(id, owned_by=" in caplog.text
+    assert history.messages_sync("chat", owned_by={"user": "ana"})
+    with pytest.raises(ValueError, match="owned_by"):
+        history.messages_sync("chat")
+
+
+def test_an_adapter_rejects_a_misspelt_owner(fastpaca):
+    middleware, history = FastpacaMiddleware(fastpaca), FastpacaHistory(fastpaca)
+    for call, *arguments in (
+        *((adapter, fastpaca) for adapter in (FastpacaHistory, FastpacaMiddleware, FastpacaSaver)),
+        (FastpacaSession, "chat", fastpaca),
+        *((method, "chat") for method in (middleware.messages, middleware.clear)),
+        *((method, "chat") for method in (history.messages_sync, history.clear_sync)),
+    ):
+        with pytest.raises(TypeError, match="unknown option `owner`"):
+            call(*arguments, owner={"user": "ana"})
 
 
 @pytest.mark.parametrize("prompt", [None, "Hello"])

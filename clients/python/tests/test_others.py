@@ -257,7 +257,7 @@ def test_the_agents_sdk_warns_of_a_run_that_cannot_expand(fastpaca, model, caplo
 
 
 @pytest.mark.parametrize("saver", [lambda fp, history: None, lambda fp, history: FastpacaSaver(history)])
-@pytest.mark.parametrize("others", [["ben"], {"ben": "admin"}, None])
+@pytest.mark.parametrize("others", [["ben"], None])
 def test_a_langchain_program_keeps_its_own_key_others(fastpaca, saver, others):
     history = FastpacaMiddleware(fastpaca)
     agent = create_agent(
@@ -270,7 +270,6 @@ def test_a_langchain_program_keeps_its_own_key_others(fastpaca, saver, others):
 
 
 def test_a_langchain_agent_without_the_tool_checks_the_owner_too(fastpaca):
-    FastpacaMiddleware(fastpaca).recall_others_tool()
     agent = create_agent(FakeListChatModel(responses=["Done."]), middleware=[FastpacaMiddleware(fastpaca)])
     agent.invoke({"messages": ["One."]}, {"configurable": {"thread_id": "now", "others": {"user": "ana"}}})
     with pytest.raises(Refused, match="not_owner"):

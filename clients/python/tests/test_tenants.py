@@ -35,13 +35,44 @@ def test_numbers_and_uuids_are_ids(fp):
         assert {found["id"] for found in fp.conversations(metadata={"of": id})} == {str(id), str(copy)}
 
 
-def test_a_share_token_warns_of_empty_claims(fastpaca, caplog):
+def test_a_share_token_needs_its_version_and_warns_of_an_empty_fingerprint(fastpaca, caplog):
     chat = fastpaca.conversation("chat")
     chat.token("ana")
     chat.token("ana", at_version=0, fingerprint="f")
     assert caplog.messages == []
-    chat.token("ana", at_version=None, fingerprint="")
-    assert "`at_version` and `fingerprint`" in caplog.text
+    for empty in (None, ""):
+        with pytest.raises(ValueError, match="at_version"):
+            chat.token("ana", at_version=empty, fingerprint="f")
+    chat.token("ana", at_version=0, fingerprint="")
+    assert "`fingerprint`" in caplog.text
+
+
+@pytest.mark.parametrize("name", ["owner", "ownedBy"])
+def test_a_misspelt_owner_is_rejected(fp, name):
+    for call in (
+        lambda **options: fp.conversation("chat", **options),
+        lambda **options: list(fp.conversations(**options)),
+        lambda **options: next(fp.watch_conversations(**options)),
+        lambda **options: fp.search("code", **options),
+        fp.conversation_page,
+    ):
+        with pytest.raises(TypeError, match=f"unknown option `{name}`"):
+            call(**{name: ANA})
+
+
+def test_a_listing_shows_only_the_owners_chats(fp):
+    owners = {"ana": ANA, "number": {"user": 42}, "text": {"user": "42"}, "team": {"user": ["ana", "ben"]}}
+    for id, owner in owners.items():
+        fp.conversation(id, owned_by=owner).append(user("Code"))
+    for id, owner in owners.items():
+        assert [chat["id"] for chat in fp.conversations(owned_by=owner)] == [id]
+        watched = next(fp.watch_conversations(owned_by=owner))
+        for page in (fp.search("code", owned_by=owner), fp.conversation_page(owned_by=owner), watched):
+            assert [chat["id"] for chat in page["conversations"]] == [id]
+    assert list(fp.conversations(owned_by=ANA, metadata={"user": "ben"})) == []
+    for empty in (None, {}, {"user": None}):
+        with pytest.raises(ValueError, match="owned_by"):
+            fp.conversation_page(owned_by=empty)
 
 
 def test_only_the_owner_reaches_a_conversation(fp):

@@ -7,7 +7,9 @@ from collections.abc import Mapping
 from typing import Any
 from uuid import UUID
 
-from .._types import Json
+from .._data.options import check_names
+from .._types import Json, ListQuery
+from .owner import has_owner, owner_of
 from .transport import Http
 
 RESULTS_DEFAULT = 20
@@ -19,15 +21,23 @@ def list_query(options: Mapping[str, Any]) -> Json:
 
     Each key of a metadata filter becomes one parameter, which is repeated for each element if the value is a set.
     """
+    check_names(options, ListQuery)
     query = dict(options)
     for option, prefix in (("metadata", "metadata"), ("not_metadata", "not.metadata")):
         for name, value in (query.pop(option, None) or {}).items():
             values = value if isinstance(value, set | frozenset) else [value]
             query[f"{prefix}.{name}"] = sorted(map(filter_text, values))
-    for name, elements in (query.pop("metadata_contains", None) or {}).items():
-        elements = [elements] if isinstance(elements, str) else elements
+    owner = owner_of(query.pop("owned_by")) if "owned_by" in query else {}
+    for name, given in [*(query.pop("metadata_contains", None) or {}).items(), *owner.items()]:
+        elements = [given] if isinstance(given, str | int | float | dict) else given
         query[f"metadata.{name}"] = [*query.get(f"metadata.{name}", []), *map(filter_text, elements)]
     return query
+
+
+def only_owned(conversations: list[Json], options: Mapping[str, Any]) -> list[Json]:
+    """Compares `owned_by` as a handle does. The server's filter is wider: for example, it takes "42" for 42."""
+    owner = owner_of(options["owned_by"]) if "owned_by" in options else {}
+    return [each for each in conversations if has_owner(each["metadata"], owner)] if owner else conversations
 
 
 def filter_text(value: object) -> str:

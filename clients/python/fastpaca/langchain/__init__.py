@@ -45,6 +45,7 @@ from .._adapters.guards import nothing_left
 from .._adapters.langchain_messages import FRAMEWORK, NO_INPUT
 from .._adapters.store import store_of
 from .._data.messages import is_note
+from .._data.options import check_names
 from .._http.errors import ignoring
 from .._recall import other_chats, this_chat
 from .._runtime import Work, finish
@@ -325,11 +326,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         This also erases the checkpoints of a `FastpacaSaver`. With another checkpointer, call its `delete_thread` too.
         Pass the same `owned_by` as to the thread's runs, or else the new conversation has no owner and rejects them.
         """
-        self._store.run_blocking(self._store.conversation(self._id(thread_id), owner).clear())
+        self._store.run_blocking(self._owned(thread_id, owner).clear())
 
     async def aclear(self, thread_id: object, **owner: Unpack[OwnerOption]) -> None:
         """The asynchronous version of `clear`."""
-        await self._store.run(self._store.conversation(self._id(thread_id), owner).clear())
+        await self._store.run(self._owned(thread_id, owner).clear())
 
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
         """Returns a LangChain tool that searches the current conversation, including what has left the window.
@@ -442,6 +443,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         of_run = self._store.configured(config)
         return self._store.conversation(self._id(of_run.get("thread_id")), of_run, _framework.loop_of(config))
 
+    def _owned(self, thread: object, owner: OwnerOption) -> Chat:
+        check_names(owner, OwnerOption)
+        return self._store.conversation(self._id(thread), owner)
+
     def _id(self, thread: object) -> str:
         if thread is None:
             raise ValueError("name the conversation, as in invoke(..., {'configurable': {'thread_id': 'chat-1'}})")
@@ -501,7 +506,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         return input, due.claim()
 
     async def _messages(self, thread: object, owner: OwnerOption) -> list[BaseMessage]:
-        chat = self._store.conversation(self._id(thread), owner)
+        chat = self._owned(thread, owner)
         return listed(chat.id, [event async for event in chat.events(include_taken_back=False) if not is_note(event)])
 
 

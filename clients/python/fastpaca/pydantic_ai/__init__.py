@@ -40,6 +40,7 @@ from typing_extensions import Unpack
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
 from .._adapters import Chat, Run, Store
 from .._adapters.due import claim, explain_empty_run
+from .._data.options import check_names
 from .._endpoints import OMITTED
 from .._recall import other_chats, this_chat
 from .._runtime import Work, resolved
@@ -174,7 +175,11 @@ class FastpacaHistory(AbstractCapability[Any]):
         self._is_bound = False
 
     async def messages(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
-        """Returns the whole transcript, without rewound or redacted messages."""
+        """Returns the whole transcript, without rewound or redacted messages.
+
+        Raises:
+            ValueError: If the capability's owner is a function of the run, and you pass no `owned_by` here.
+        """
         return await self._store.run(self._messages(conversation_id, owner))
 
     def messages_sync(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
@@ -187,11 +192,11 @@ class FastpacaHistory(AbstractCapability[Any]):
         Raises:
             ValueError: If the capability's owner is a function of the run, and you pass no `owned_by` here.
         """
-        await self._store.run(self._clear(conversation_id, owner))
+        await self._store.run(self._owned(conversation_id, owner).clear())
 
     def clear_sync(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> None:
         """The blocking version of `clear`."""
-        self._store.run_blocking(self._clear(conversation_id, owner))
+        self._store.run_blocking(self._owned(conversation_id, owner).clear())
 
     async def reply(
         self,
@@ -335,17 +340,15 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         return Tool.from_schema(recall, tool.name, tool.description, tool.schema(), takes_ctx=True)
 
-    async def _messages(self, conversation_id: str, owner: OwnerOption) -> list[m.ModelMessage]:
-        chat = self._store.conversation(self._store.id_of(conversation_id), owner)
+    def _owned(self, conversation_id: str, owner: OwnerOption) -> Chat:
+        """Returns a handle for a call outside a run, where an owner that is a function of the run is unknown."""
+        check_names(owner, OwnerOption)
         if self._setup.has_owner_of_run and not (owner.get("owned_by") or owner.get("others")):
-            message = "messages() returns anybody's chat, since the owner is a function of the run."
-            chat.warn_once("no_owner", f"{message} Pass it too, as in messages(id, owned_by={{'user': user_id}}).")
-        return to_messages(await since(chat, lambda _: False), conversation_id)
+            raise ValueError("the owner is a function of the run, so pass it here too: owned_by={'user': user_id}")
+        return self._store.conversation(self._store.id_of(conversation_id), owner)
 
-    async def _clear(self, conversation_id: str, owner: OwnerOption) -> None:
-        if self._setup.has_owner_of_run and not (owner.get("owned_by") or owner.get("others")):
-            raise ValueError("the new conversation needs its owner, as in clear(id, owned_by={'user': user_id})")
-        await self._store.conversation(self._store.id_of(conversation_id), owner).clear()
+    async def _messages(self, conversation_id: str, owner: OwnerOption) -> list[m.ModelMessage]:
+        return to_messages(await since(self._owned(conversation_id, owner), lambda _: False), conversation_id)
 
     def _text(
         self,
