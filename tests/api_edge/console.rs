@@ -11,6 +11,11 @@ use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 use crate::replies::Reply;
 use crate::timed::timed;
 
+mod address;
+mod current;
+mod operator;
+mod truth;
+
 /// Text that would run as a script if the page took it for markup.
 const HOSTILE: &str = r#"</pre><img src="x" onerror="window.hacked=1"><script>window.hacked=1</script>"#;
 
@@ -532,6 +537,7 @@ async fn an_operator_watches_a_reply_grow_and_stops_it() {
     page.until(hides_nothing).await;
     fits_a_phone(&mut page).await;
     page.click(".replies button", "Stop").await;
+    page.click(".replies button", "Yes").await;
     page.until("document.querySelector('[role=log]').textContent.includes('<b>Once uponstopped')").await;
     page.until("!document.querySelector('.replies .message')").await;
     assert_eq!(page.complaints, [""; 0]);

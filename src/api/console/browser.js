@@ -1,6 +1,11 @@
 // The conversations of the whole cluster, the most recently changed first.
+//
+// The rows in view follow their conversations, but keep their order. A busy cluster would otherwise replace the whole list
+// faster than anybody can read it.
 
-import { conversationPath, getLocal } from "./client.js";
+import { addressOf, keepAddress } from "./address.js";
+import { conversationPath, getLocal, getText, orMissing } from "./client.js";
+import { stayCurrent } from "./current.js";
 import { field, h, problem } from "./dom.js";
 import { count, plural, time } from "./format.js";
 import { chips } from "./message.js";
@@ -9,8 +14,13 @@ import { gist } from "./parts.js";
 const PAGE = 50;
 const TITLE_CHARS_MAX = 200;
 const PREVIEW_READS_MAX = 5;
+/** Time between two checks of the rows in view. */
+const LOOK_MS = 2_000;
+/** Most pages that are read to return to a row. */
+const PAGES_MAX = 20;
 
-export function showBrowser(root, signal) {
+/** `params` has the values of the filters, and the number of the `row` to scroll to. */
+export function showBrowser(root, signal, params) {
   const q = h("input", { type: "search", name: "q", autocomplete: "off", placeholder: 'words or "a phrase"' });
   const prefix = h("input", {
     type: "search",
@@ -37,6 +47,8 @@ export function showBrowser(root, signal) {
     pattern: "[^=]+=.+",
     title: "key=value",
   });
+  const filters = [q, prefix, metadata, status];
+  for (const input of filters) input.value = params[input.name] ?? "";
   const rows = h("ul", { class: "conversations" });
   const more = h("button", { type: "button", hidden: true }, "More");
   const said = h("p", { class: "muted", role: "status" });
@@ -55,7 +67,7 @@ export function showBrowser(root, signal) {
         h("button", { type: "submit", class: "primary" }, "Filter"),
         h(
           "button",
-          { type: "button", onclick: () => prefix.value && (location.hash = linkTo(prefix.value)) },
+          { type: "button", onclick: () => prefix.value && (location.hash = addressOf({ id: prefix.value })) },
           "Open ID",
         ),
       ),
@@ -65,77 +77,125 @@ export function showBrowser(root, signal) {
     more,
   );
 
+  /** What the list was read with. The form may have changed since. */
+  let asked;
+  let cursor;
+  let isTrimmed;
+  /** Repeats a read that has failed, but may succeed later. */
+  let retry;
+  /** For each row: its conversation, and whether its preview is loaded. */
+  const states = new WeakMap();
+  const inView = new Set();
+  const keep = (row) => keepAddress({ params: { ...asked, row: row || null } });
+
   // Each preview costs a request and may be large, so it is loaded when its row comes into view.
-  const previews = new WeakMap();
-  const visible = new IntersectionObserver((entries) => {
-    for (const { target } of entries.filter((entry) => entry.isIntersecting)) {
-      visible.unobserve(target);
-      lastMessage(previews.get(target), signal).then(
-        (line) => target.append(...line),
-        () => {},
-      );
+  const observer = new IntersectionObserver((entries) => {
+    for (const { target, isIntersecting } of entries) {
+      if (isIntersecting) inView.add(target);
+      else inView.delete(target);
+      // After an error, the next check of the row tries again.
+      if (isIntersecting) preview(target).catch(() => {});
     }
   });
-  signal.addEventListener("abort", () => visible.disconnect());
-  function row(conversation) {
-    const { id, hit } = conversation;
-    const preview = hit ? snippet(hit) : h("p", { class: "preview muted" });
-    previews.set(preview, conversation);
-    if (!hit) visible.observe(preview);
-    return h(
-      "li",
-      {},
-      h("a", { href: linkTo(id, hit?.seq), dir: "auto" }, titleOf(conversation)),
-      h("time", { class: "muted", datetime: conversation.updated_at }, time(conversation.updated_at)),
-      preview,
+  signal.addEventListener("abort", () => observer.disconnect());
+  function fill(row, conversation) {
+    const { id, hit, updated_at } = conversation;
+    const onclick = () => keep([...rows.children].indexOf(row));
+    const link = row.firstChild ?? row.appendChild(h("a", { dir: "auto", onclick }));
+    Object.assign(link, { href: addressOf({ id, seq: hit?.seq }), textContent: titleOf(conversation) });
+    // The link stays, since it may have the focus.
+    while (link.nextSibling) link.nextSibling.remove();
+    row.append(
+      h("time", { class: "muted", datetime: updated_at }, time(updated_at)),
+      hit ? snippet(hit) : h("p", { class: "preview muted" }),
       about(conversation),
     );
+    states.set(row, { conversation, hasPreview: Boolean(hit) });
+    observer.observe(row);
+    return row;
+  }
+  async function preview(row) {
+    const state = states.get(row);
+    if (state.hasPreview) return;
+    const element = row.querySelector(".preview");
+    element.replaceChildren(...(await lastMessage(state.conversation, signal)));
+    state.hasPreview = true;
+  }
+  /** Draws a row again if its conversation has changed, and removes it if that is erased or no longer matches. */
+  async function check(row) {
+    const { id, version, created_at } = states.get(row).conversation;
+    const now = await getLocal(conversationPath(id), signal).catch(orMissing);
+    if (now === null) return drop(row);
+    if (now.version === version && now.created_at === created_at) return preview(row);
+    // Only a listing has the hit. An ID comes first among those that begin with it.
+    const [listed] = (await readPage({ ...asked, prefix: id }, { order: "id", limit: 1 }, signal)).conversations;
+    return listed?.id === id ? preview(fill(row, listed)) : drop(row);
+  }
+  function drop(row) {
+    observer.unobserve(row);
+    inView.delete(row);
+    row.remove();
+    tally();
+  }
+  function tally() {
+    const shown = rows.children.length;
+    const all = shown === 0 ? "No conversations found." : plural(shown, "conversation");
+    said.textContent = cursor === null ? all : `${count(shown)} so far`;
+    if (isTrimmed) said.append(" (archived messages were not searched)");
+    if (shown === 0 && asked.q) said.append(" Summaries and rewound messages are not searched.");
   }
 
-  let cursor = null;
-  let isTrimmed = false;
-  let asked = 0;
-  async function load() {
-    const mine = ++asked;
+  /** Reads one more page, or as many as it takes to scroll to the row with the number `row`. */
+  async function load(row = 0) {
+    const mine = asked;
+    retry = null;
     more.disabled = true;
     try {
-      const params = { order: "updated", q: q.value, prefix: prefix.value, status: status.value, limit: PAGE, cursor };
-      const [, key, value] = metadata.value.match(/^([^=]+)=(.+)$/) ?? [];
-      if (key !== undefined) params[`metadata.${key}`] = value;
-      const page = await getLocal("v1/conversations", signal, params);
-      if (mine !== asked) return;
-      cursor = page.next_cursor;
-      rows.append(...page.conversations.map(row));
-      const shown = rows.children.length;
-      said.textContent =
-        cursor !== null
-          ? `${count(shown)} so far`
-          : shown === 0
-            ? "No conversations found."
-            : plural(shown, "conversation");
-      isTrimmed ||= page.trimmed;
-      if (isTrimmed) said.append(" (archived messages were not searched)");
+      for (let pages = 0; pages < (row > 0 ? PAGES_MAX : 1); pages++) {
+        const page = await readPage(asked, { order: "updated", limit: PAGE, cursor }, signal);
+        if (mine !== asked) return;
+        cursor = page.next_cursor;
+        isTrimmed ||= page.trimmed;
+        rows.append(...page.conversations.map((conversation) => fill(h("li"), conversation)));
+        if (cursor === null || rows.children.length > row) break;
+      }
+      if (row > 0) rows.children[row]?.scrollIntoView({ block: "center" });
       more.hidden = cursor === null;
+      tally();
     } catch (error) {
-      if (!signal.aborted) said.replaceChildren(problem(error), h("a", { href: "#/cluster" }, "Check the cluster"));
+      if (mine !== asked) return;
+      if (error.mayPass) retry = () => load(row);
+      said.replaceChildren(problem(error), h("a", { href: "#/cluster" }, "Check the cluster"));
     } finally {
       more.disabled = false;
     }
   }
-  function list() {
+  function list(row) {
+    asked = Object.fromEntries(filters.filter(({ value }) => value !== "").map(({ name, value }) => [name, value]));
+    keep(row);
     cursor = null;
     isTrimmed = false;
-    visible.disconnect();
+    observer.disconnect();
+    inView.clear();
     rows.replaceChildren();
-    load();
+    load(row);
   }
-  more.addEventListener("click", load);
-  status.addEventListener("change", list);
-  list();
+  more.addEventListener("click", () => (keep(rows.children.length), load()));
+  status.addEventListener("change", () => list());
+  list(Number(params.row) || 0);
+
+  async function look() {
+    await (inView.size > 0 ? Promise.all([...inView].map(check)) : getText("health/live", signal));
+    retry?.();
+  }
+  rows.before(stayCurrent(signal, LOOK_MS, look));
 }
 
-function linkTo(id, seq) {
-  return `#/conversations/${encodeURIComponent(id)}${seq ? `/${seq}` : ""}`;
+/** A page of the listing. An operator also looks for what tools have said, so a search covers that too. */
+function readPage({ q, prefix, status, metadata = "" }, paging, signal) {
+  const [, key, value] = metadata.match(/^([^=]+)=(.+)$/) ?? [];
+  const filters = { q, q_in: q && "all", prefix, status, ...(key && { [`metadata.${key}`]: value }) };
+  return getLocal("v1/conversations", signal, { ...filters, ...paging });
 }
 
 /** The text that a search has found, with its matches marked. Their offsets count code points. */
@@ -155,12 +215,11 @@ function snippet({ seq, key, snippet: text, matches }) {
 }
 
 /** The role and gist of the newest message that was not rewound. Notes, such as ratings, have no gist. */
-async function lastMessage({ id }, signal) {
-  const newest = { order: "desc", limit: 1, include_taken_back: "false" };
+async function lastMessage({ id, version }, signal) {
+  const newest = { order: "desc", limit: 1, include_taken_back: "false", min_version: version };
   for (let reads = 0; reads < PREVIEW_READS_MAX; reads++) {
-    const {
-      events: [event],
-    } = await getLocal(conversationPath(id, "/events"), signal, newest);
+    const page = await getLocal(conversationPath(id, "/events"), signal, newest).catch(orMissing);
+    const event = page?.events[0];
     if (!event) break;
     const line = gist(event);
     if (line !== "") return [h("b", {}, `${event.role}: `), h("bdi", {}, line)];

@@ -1,7 +1,6 @@
 // The tab "Sent": what one reply was sent, and next to that a chart of the model calls around it.
 
 import { MARKS, chart, figures } from "./chart.js";
-import { conversationPath, getLocal } from "./client.js";
 import { h, problem } from "./dom.js";
 import { count, dateOf, range, seconds } from "./format.js";
 import { searchForm } from "./search.js";
@@ -17,75 +16,103 @@ const EVENTS_AFTER = 40;
 /** How long most providers keep a prompt in their cache. */
 const CACHE_SECONDS = 300;
 
-export async function callsView({ root, id, seq, signal, load }) {
-  const get = (rest, params) => getLocal(conversationPath(id, rest), signal, params);
+export function callsView({ root, id, place, read, latest }) {
   const [answer, picker, details, bottom] = [h("div"), h("div"), h("div"), h("div")];
-  const search = searchForm(id, signal);
+  const search = searchForm(id, place, read);
   const card = h("div", { class: "card answer" }, answer, search.element);
-  root.append(h("div", { class: "halves" }, card, h("div", {}, picker, details)), bottom);
-  const fail = (place) => (error) => signal.aborted || place.replaceChildren(problem(error));
+  const pagers = h("p", { class: "row" });
+  root.append(h("div", { class: "halves" }, card, h("div", {}, picker, pagers, details)), bottom);
   let calls = [];
+  /** The seqs that the chart covers. */
+  let [from, to] = [];
   let press = () => {};
   let chosen;
+  let drawn;
+
+  /** Shows an error in place of a reply, since what was shown may be redacted by now. */
+  function fail(error) {
+    drawn = undefined;
+    answer.replaceChildren(problem(error));
+    details.replaceChildren();
+    bottom.replaceChildren();
+    search.element.hidden = true;
+  }
 
   /** Shows a reply: its last step if that is recorded, unless `wantsFirst`. */
   async function choose(at, wantsFirst = false) {
     const choice = (chosen = {});
     const call = calls.find(({ seqs }) => seqs.includes(at));
     press(calls.indexOf(call));
-    history.replaceState(null, "", `#/conversations/${encodeURIComponent(id)}/${at}/sent`);
-    const reply = await get(`/events/${at}`);
+    place.keep({ seq: at, step: wantsFirst ? "first" : null });
+    const reply = await read(`/events/${at}`);
     const steps = stepsOf(reply);
     const isLast = Boolean(steps.hasLast) && !wantsFirst;
-    const sent = await readSent((params) => get(`/events/${at}/sent`, { ...params, step: isLast ? "last" : null }));
+    const sent = await readSent((params) => read(`/events/${at}/sent`, { ...params, step: isLast ? "last" : null }));
     if (chosen !== choice) return;
+    const searched = search.show({ sent, reply, isLast });
+    // Drawing the same again would fold what the reader has unfolded.
+    const content = JSON.stringify([sent, reply, isLast, call?.changes]);
+    if (content === drawn) return searched;
+    drawn = content;
     const isLater = isLast && steps.count > 1;
     const changes = isLater ? (call?.seq === at ? call.ownChanges : undefined) : call?.changes;
     const step = steps.count > 1 && (isLast ? "the last step" : "the first step");
-    const onclick = () => choose(at, isLast).then(() => answer.querySelector("button")?.focus(), fail(answer));
+    const onclick = () => choose(at, isLast).then(() => answer.querySelector("button")?.focus(), fail);
     const other = h("button", { type: "button", class: "link", onclick }, `Show the ${isLast ? "first" : "last"} step`);
     answer.replaceChildren(overview(id, sent, reply, step), step && steps.hasLast ? other : "");
     details.replaceChildren(sizes(sent, isLater, changes), stepsChart(at, steps) ?? "");
-    search.show({ sent, reply, isLast });
     bottom.replaceChildren(...fates(sent));
+    await searched;
   }
 
   /** Draws the calls at one end of a range of seqs, and shows the reply `at`, or else the newest of them. */
-  async function draw(bounds, at) {
+  async function draw(bounds, at, wantsFirst) {
     const isBackwards = bounds.from_seq === undefined;
     const query = { order: isBackwards ? "desc" : "asc", limit: EVENTS_MAX, versions: true, media: "link" };
-    const [{ events }, { last_seq }] = await Promise.all([get("/events", { ...query, ...bounds }), load()]);
+    const { events } = await read("/events", { ...query, ...bounds });
     const all = responsesOf(isBackwards ? events.reverse() : events);
     const responses = isBackwards ? all.slice(-CALLS_MAX) : all.slice(0, CALLS_MAX);
-    calls = await Promise.all(responses.map((each) => readCall(each, get)));
+    calls = await Promise.all(responses.map((each) => readCall(each, read)));
     calls.forEach((call, at) => (call.changes = at > 0 ? changesSince(calls[at - 1].last, call.first) : undefined));
 
     const isCut = all.length > responses.length;
-    const from = (isCut && isBackwards ? calls[0].seqs[0] : events[0]?.seq) ?? 1;
-    const to = (isCut && !isBackwards ? calls.at(-1).seqs.at(-1) : events.at(-1)?.seq) ?? last_seq;
-    const pager = (name, bounds) => {
-      const focus = () => picker.querySelector("[aria-pressed=true], button")?.focus();
-      return h("button", { type: "button", onclick: () => draw(bounds).then(focus, fail(picker)) }, name);
-    };
-    const pick = (at) => choose(calls[at].seq).catch(fail(answer));
-    const drawn = chart("The input of each reply.", calls.map(barOf), pick);
-    press = drawn?.press ?? (() => {});
+    from = (isCut && isBackwards ? calls[0].seqs[0] : events[0]?.seq) ?? 1;
+    to = (isCut && !isBackwards ? calls.at(-1).seqs.at(-1) : events.at(-1)?.seq) ?? latest().last_seq;
+    const bars = chart("The input of each reply.", calls.map(barOf), (at) => choose(calls[at].seq).catch(fail));
+    press = bars?.press ?? (() => {});
     picker.replaceChildren(
-      drawn?.element ?? h("p", { class: "muted" }, `No reply within #${range(from, to)} has recorded its request.`),
-      h(
-        "p",
-        { class: "row" },
-        from > 1 && pager("Older calls", { to_seq: from - 1 }),
-        to < last_seq && pager("Newer calls", { from_seq: to + 1 }),
-      ),
+      bars?.element ?? h("p", { class: "muted" }, `No reply within #${range(from, to)} has recorded its request.`),
     );
-    if (at ?? calls.at(-1)) await choose(at ?? calls.at(-1).seq).catch(fail(answer));
+    drawPagers();
+    if (at ?? calls.at(-1)) await choose(at ?? calls.at(-1).seq, wantsFirst);
     // Only the chart scrolls to its chosen bar. On a phone, scrolling the page would hide the answer.
     const bar = picker.querySelector("[aria-pressed=true]");
     const plot = bar?.closest(".plot");
     if (plot) plot.scrollLeft = bar.offsetLeft - plot.offsetLeft - plot.clientWidth / 2;
   }
-  await (seq > 0 ? draw({ to_seq: seq + EVENTS_AFTER }, seq) : draw({})).catch(fail(picker));
+
+  function drawPagers() {
+    const focus = () => (picker.querySelector("[aria-pressed=true]") ?? pagers.firstChild)?.focus();
+    const pager = (name, bounds) =>
+      h("button", { type: "button", onclick: () => draw(bounds).then(focus, fail) }, name);
+    pagers.replaceChildren(
+      ...(from > 1 ? [pager("Older calls", { to_seq: from - 1 })] : []),
+      ...(to < latest().last_seq ? [pager("Newer calls", { from_seq: to + 1 })] : []),
+    );
+  }
+
+  return async function update(isEdited) {
+    const { seq, params } = place;
+    const wantsFirst = params.step === "first";
+    try {
+      if (from === undefined) await draw(seq > 0 ? { to_seq: seq + EVENTS_AFTER } : {}, seq || undefined, wantsFirst);
+      else if (seq > 0 && isEdited) await choose(seq, wantsFirst);
+      drawPagers();
+    } catch (error) {
+      fail(error);
+      if (error.mayPass) throw error;
+    }
+  };
 }
 
 async function readSent(read) {
@@ -99,12 +126,12 @@ async function readSent(read) {
 }
 
 /** A response with its `first` and `last` request, without their messages. `last` is absent if it is not recorded. */
-async function readCall(response, get) {
+async function readCall(response, read) {
   const { seq, steps, date } = response;
-  const read = async (step) => ({ ...(await get(`/events/${seq}/sent`, { limit: 0, step })), date });
-  const first = await read(null);
+  const readStep = async (step) => ({ ...(await read(`/events/${seq}/sent`, { limit: 0, step })), date });
+  const first = await readStep(null);
   if (steps.count === 1) return { ...response, first, last: first };
-  const last = steps.hasLast ? await read("last") : undefined;
+  const last = steps.hasLast ? await readStep("last") : undefined;
   const ownChanges = last && changesSince(first, last);
   if (steps.wholeSteps < steps.count - 1)
     ownChanges?.push([null, "Earlier steps of this reply may have been shortened or left out."]);

@@ -1,8 +1,9 @@
 // The cluster as the responding node sees it: a verdict first, then groups, nodes, and that node's own rates.
 
 import { getJson, getText } from "./client.js";
-import { h, problem, repeat, say } from "./dom.js";
-import { count, plural, seconds, short } from "./format.js";
+import { stayCurrent } from "./current.js";
+import { h, say } from "./dom.js";
+import { count, plural, seconds, short, time } from "./format.js";
 import { colour, groupMap } from "./map.js";
 import { History, parse } from "./metrics.js";
 import { rates } from "./rates.js";
@@ -12,6 +13,7 @@ const LOOK_MS = 2_000;
 const KEPT_MS = 60_000;
 /** A node with at least this many committed entries still to apply is reported. */
 const LAG_NOTED = 1_000;
+const HEADLINES = { ok: "All is well", warn: "Something to look at", bad: "Something is wrong" };
 
 export function showCluster(root, signal) {
   const verdict = h("section", { class: "verdict", role: "status", "aria-label": "Verdict" });
@@ -20,8 +22,10 @@ export function showCluster(root, signal) {
   const tiles = rates();
   const titleOfRates = h("h2", {}, "This node");
   const about = h("p", { class: "muted" });
+  const history = new History(KEPT_MS);
   root.append(
     h("h1", {}, "Cluster"),
+    stayCurrent(signal, LOOK_MS, look, () => judgement(verdict, "bad", "The state of the cluster is not known")),
     verdict,
     about,
     h("section", { class: "card" }, h("h2", {}, "Who leads the groups"), map.element),
@@ -34,35 +38,24 @@ export function showCluster(root, signal) {
       tiles.element,
     ),
   );
-  const history = new History(KEPT_MS);
-  let seen = null;
 
-  repeat(LOOK_MS, signal, async () => {
-    try {
-      const [cluster, metrics, ready] = await Promise.all([
-        getJson("v1/cluster", signal),
-        getText("metrics", signal),
-        readiness(signal),
-      ]);
-      seen = new Date();
-      history.add(performance.now(), parse(metrics));
-      map.draw(cluster);
-      tiles.draw(history);
-      nodes.replaceChildren(...cluster.nodes.map((node) => row(node, cluster)));
-      say(titleOfRates, `This node: ${cluster.answered_by}`);
-      say(
-        about,
-        `Cluster ${cluster.cluster_id ?? "none"}, state version ${count(cluster.version)}, seen ${seen.toLocaleTimeString("en-GB")}`,
-      );
-      judgement(verdict, findings(cluster, history, ready), cluster);
-    } catch (error) {
-      if (signal.aborted) return;
-      const since = seen ? ` Below is what it said at ${seen.toLocaleTimeString("en-GB")}.` : "";
-      delete verdict.dataset.key;
-      verdict.dataset.level = "bad";
-      verdict.replaceChildren(problem(new Error(error.message + since)));
-    }
-  });
+  async function look() {
+    const [cluster, metrics, ready] = await Promise.all([
+      getJson("v1/cluster", signal),
+      getText("metrics", signal),
+      readiness(signal),
+    ]);
+    history.add(performance.now(), parse(metrics));
+    map.draw(cluster);
+    tiles.draw(history);
+    nodes.replaceChildren(...cluster.nodes.map((node) => row(node, cluster)));
+    say(titleOfRates, `This node: ${cluster.answered_by}`);
+    const seen = time(new Date());
+    say(about, `Cluster ${cluster.cluster_id ?? "none"}, state version ${count(cluster.version)}, seen ${seen}`);
+    const found = findings(cluster, history, ready);
+    const level = found[0]?.level ?? "ok";
+    judgement(verdict, level, HEADLINES[level], reasons(found, cluster));
+  }
 }
 
 /** Why this node is not ready; `null` if it is. */
@@ -117,29 +110,21 @@ function findings(cluster, history, unready) {
   return found.sort((a, b) => (a.level === b.level ? 0 : a.level === "bad" ? -1 : 1));
 }
 
-function judgement(verdict, found, cluster) {
-  const level = found[0]?.level ?? "ok";
-  const words = { ok: "All is well", warn: "Something to look at", bad: "Something is wrong" };
-  const nodes = plural(cluster.nodes.length, "node");
-  const key = JSON.stringify([level, found, nodes]);
-  // Screen readers read this aloud when it changes, so it is written only then.
-  if (verdict.dataset.key === key) return;
-  verdict.dataset.key = key;
-  verdict.dataset.level = level;
-  verdict.replaceChildren(
-    h("h2", {}, words[level]),
-    found.length === 0
-      ? h(
-          "p",
-          {},
-          `${nodes} reachable, ${cluster.groups} of ${cluster.groups} groups have a leader, nothing is moving.`,
-        )
-      : h(
-          "ul",
-          {},
-          found.map((finding) => h("li", { "data-level": finding.level }, finding.text)),
-        ),
+function reasons(found, { nodes, groups }) {
+  const item = ({ level, text }) => h("li", { "data-level": level }, text);
+  if (found.length > 0) return h("ul", {}, found.map(item));
+  return h(
+    "p",
+    {},
+    `${plural(nodes.length, "node")} reachable, ${groups} of ${groups} groups have a leader, nothing is moving.`,
   );
+}
+
+function judgement(verdict, level, headline, details) {
+  // Screen readers read this aloud when it changes, so it is written only then.
+  if (verdict.textContent === headline + (details?.textContent ?? "")) return;
+  verdict.dataset.level = level;
+  verdict.replaceChildren(h("h2", {}, headline), details ?? "");
 }
 
 const COLUMNS = ["Node", "State", "Link", "Leads", "Hosts", "Lag", "Round trip", "Address", "Starts"];

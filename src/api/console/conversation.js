@@ -1,8 +1,10 @@
 // One conversation: its log, calls, window, stream and settings under tabs.
 
+import { keepAddress } from "./address.js";
 import { about, titleOf } from "./browser.js";
 import { callsView } from "./calls.js";
-import { conversationPath, currentHistory, getLocal } from "./client.js";
+import { conversationPath, currentHistory, getLocal, orMissing } from "./client.js";
+import { stayCurrent } from "./current.js";
 import { h, problem } from "./dom.js";
 import { eraseForm } from "./erase.js";
 import { count, seconds, time } from "./format.js";
@@ -10,6 +12,19 @@ import { live } from "./live.js";
 import { log } from "./log.js";
 import { windowView } from "./window.js";
 
+/** Time between two checks for changes. They are local reads, since a stream needs a quorum. */
+const LOOK_MS = 1_000;
+
+/**
+ * Each view fills `root`, and gets:
+ *
+ * - `place`: its `seq` and `params` in the address, and `keep` to change them
+ * - `latest()`: the conversation
+ * - `read(path, params)`: a read below the conversation's path that is at least as new
+ *
+ * It returns `update(isEdited)`, which is called at once, after each change, and again if it fails. `isEdited` says that
+ * more has happened than appends, so any message may have changed.
+ */
 const TABS = [
   ["Log", log],
   ["Sent", callsView],
@@ -18,33 +33,79 @@ const TABS = [
   ["Settings", settings],
 ];
 
-/** `tab` is the name of the first one to show, in lower case. */
-export async function showConversation(root, signal, id, seq, tab) {
+export function showConversation(root, signal, { id, tab: first, seq, params }) {
   const heading = h("div", { class: "heading" }, h("h1", { dir: "auto" }, id));
-  root.append(heading);
-  let drawn = null;
-  /** Reads the conversation, and updates the heading if it has changed. */
-  const load = async () => {
-    const conversation = await getLocal(conversationPath(id), signal);
-    const state = `${conversation.version}@${currentHistory}`;
-    if (state !== drawn) heading.replaceChildren(h("h1", { dir: "auto" }, titleOf(conversation)), about(conversation));
-    drawn = state;
-    return conversation;
-  };
-  try {
-    await load();
-    root.append(tabs((panel, leaving, show) => show({ root: panel, id, seq, signal: leaving, load }), signal, tab));
-  } catch (error) {
-    if (!signal.aborted) root.append(problem(error));
+  const notice = h("div", { class: "notices" });
+  /** Where each tab was left. */
+  const places = new Map([[first ?? "log", { seq, params }]]);
+  function start(panel, leaving, tab, view) {
+    const place = places.get(tab) ?? { seq: 0, params: {} };
+    places.set(tab, place);
+    place.keep = ({ seq = place.seq, ...params } = {}) => {
+      Object.assign(place, { seq, params: { ...place.params, ...params } });
+      if (!leaving.aborted) keepAddress({ id, tab, ...place });
+    };
+    place.keep();
+    notice.replaceChildren(showCurrent(view, { heading, panel, id, place, signal: leaving }));
   }
+  root.append(heading, notice, tabs(start, signal, first));
 }
 
-async function settings({ root, id, signal, load }) {
-  try {
-    root.append(facts(await load()), eraseForm(id));
-  } catch (error) {
-    if (!signal.aborted) root.append(problem(error));
+/** Shows a view, and keeps it and the heading current. Returns the element that reports failures. */
+function showCurrent(view, { heading, panel, id, place, signal }) {
+  let conversation;
+  /** The view on the page, and the conversation that it was last updated with. */
+  let open = null;
+  let inHeading;
+  let onResponse;
+  const missing = problem(new Error("There is no such conversation. It may have been erased."));
+  function start(identity) {
+    const leaving = new AbortController();
+    const own = AbortSignal.any([signal, leaving.signal]);
+    // Behind a load balancer, the next node may not have a redaction yet.
+    const read = (path, params) =>
+      getLocal(conversationPath(id, path), own, { ...params, min_version: conversation.version }).finally(onResponse);
+    const root = h("div");
+    panel.replaceChildren(root);
+    return { identity, leaving, update: view({ root, id, signal: own, place, read, latest: () => conversation }) };
   }
+  /** Drops the view, unless it has no `update` and so looks after itself. */
+  function close() {
+    if (open?.update === undefined) return;
+    open.leaving.abort();
+    open = null;
+  }
+  async function look(_, alive) {
+    onResponse = alive;
+    const found = await getLocal(conversationPath(id), signal).catch(orMissing);
+    const state = JSON.stringify(found);
+    if (state !== inHeading) {
+      heading.replaceChildren(h("h1", { dir: "auto" }, found ? titleOf(found) : id), found ? about(found) : "");
+      inHeading = state;
+    }
+    if (found === null) {
+      close();
+      if (!open && !missing.isConnected) panel.replaceChildren(missing);
+      return;
+    }
+    conversation = found;
+    // After a restore, or an erasure whose ID is used again, the same seqs are other messages.
+    const identity = `${currentHistory} ${conversation.created_at}`;
+    if (open?.identity !== identity) close();
+    open ??= start(identity);
+    if (state === open.state) return;
+    // Each append adds one version and one seq.
+    const edits = conversation.version - conversation.last_seq;
+    await open.update?.(edits !== open.edits);
+    Object.assign(open, { state, edits });
+  }
+  return stayCurrent(signal, LOOK_MS, look);
+}
+
+function settings({ root, id, latest }) {
+  const card = h("div");
+  root.append(card, eraseForm(id));
+  return () => card.replaceChildren(facts(latest()));
 }
 
 function facts(conversation) {
@@ -79,7 +140,7 @@ function tabs(start, signal, first) {
   const panel = h("div", { role: "tabpanel", id: "panel", class: "panel" });
   let leaving = new AbortController();
   signal.addEventListener("abort", () => leaving.abort());
-  const buttons = TABS.map(([name, show], at) =>
+  const buttons = TABS.map(([name], at) =>
     h(
       "button",
       {
@@ -87,7 +148,7 @@ function tabs(start, signal, first) {
         role: "tab",
         id: `tab-${at}`,
         "aria-controls": "panel",
-        onclick: () => choose(at, show),
+        onclick: () => choose(at),
         onkeydown: (event) => {
           const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
           if (step) buttons[(at + step + TABS.length) % TABS.length].click();
@@ -96,7 +157,7 @@ function tabs(start, signal, first) {
       name,
     ),
   );
-  function choose(at, show) {
+  function choose(at) {
     leaving.abort();
     leaving = new AbortController();
     buttons.forEach((button, other) => {
@@ -105,15 +166,15 @@ function tabs(start, signal, first) {
     });
     if (buttons.includes(document.activeElement)) buttons[at].focus();
     panel.setAttribute("aria-labelledby", `tab-${at}`);
-    const root = h("div");
-    panel.replaceChildren(root);
-    start(root, leaving.signal, show);
+    panel.replaceChildren();
+    const [name, view] = TABS[at];
+    start(panel, leaving.signal, name.toLowerCase(), view);
   }
   const at = Math.max(
     0,
     TABS.findIndex(([name]) => name.toLowerCase() === first),
   );
-  choose(at, TABS[at][1]);
+  choose(at);
   return h(
     "section",
     { "aria-label": "Contents" },

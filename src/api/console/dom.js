@@ -39,19 +39,3 @@ export function field(label, input) {
 export function problem(error) {
   return h("p", { class: "problem", role: "alert" }, error.message);
 }
-
-/** Runs `work` immediately and then every `milliseconds` until aborted, but only while the page is visible. */
-export async function repeat(milliseconds, signal, work) {
-  while (!signal.aborted) {
-    if (!document.hidden) await work();
-    await pause(milliseconds, signal);
-  }
-}
-
-/** Resolves after a time, or immediately if aborted. */
-export function pause(milliseconds, signal) {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, milliseconds);
-    signal.addEventListener("abort", () => (clearTimeout(timer), resolve()), { once: true });
-  });
-}

@@ -1,7 +1,8 @@
 // Erasing a conversation, which asks for its ID first, and redacting a message.
 
-import { erase, redactEvent, getJson } from "./client.js";
-import { field, h, problem, repeat, say } from "./dom.js";
+import { erase, getJson, orMissing, redactEvent } from "./client.js";
+import { stayCurrent } from "./current.js";
+import { field, h, problem, say } from "./dom.js";
 import { time } from "./format.js";
 
 /** Time between two looks at how far the erasure is. */
@@ -63,31 +64,33 @@ export function redactEventForm(id, seq) {
   );
 }
 
-/** Tells how far an erasure is, until it is done. */
+/** Tells how far an erasure is. */
 export function showErasure(root, signal, number) {
-  const said = h("p", { role: "status" }, "The data can no longer be read.");
+  const said = h("p", { role: "status" }, "Loading");
   const obstacles = h("ul");
-  root.replaceChildren(
-    h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")),
-    h("h1", {}, `Erasure ${number}`),
-    h("section", { class: "card" }, said, obstacles),
-  );
-  let isDone = false;
   async function look() {
-    const { due_at, done_at, waits_for } = await getJson(`v1/erasures/${number}`, signal);
-    isDone = done_at !== null;
-    say(
-      said,
-      isDone
-        ? `Done: wiped from every node and the archive at ${time(done_at)}.`
-        : `The data can no longer be read. By ${time(due_at)} it will be wiped from every file.`,
-    );
+    const erasure = await getJson(`v1/erasures/${number}`, signal).catch(orMissing);
+    say(said, progressOf(erasure));
     obstacles.replaceChildren(
-      ...waits_for.map(({ node, why, archive, forks }) =>
+      ...(erasure?.waits_for ?? []).map(({ node, why, archive, forks }) =>
         h("li", {}, node ? `${node}: ${why}` : archive ? `the archive: ${archive}` : `forks: ${forks}`),
+      ),
+      ...(erasure?.left_with ?? []).map((node) =>
+        h("li", {}, `${node} left the cluster before it wiped its files. Destroy its data yourself.`),
       ),
     );
   }
-  // Errors are ignored: the next round tries again.
-  repeat(LOOK_MS, signal, () => (isDone ? undefined : look().catch(() => {})));
+  root.append(
+    h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")),
+    h("h1", {}, `Erasure ${number}`),
+    stayCurrent(signal, LOOK_MS, look),
+    h("section", { class: "card" }, said, obstacles),
+  );
+}
+
+function progressOf(erasure) {
+  if (erasure === null) return "There is no such erasure. An erasure is forgotten 30 days after it is done.";
+  return erasure.done_at === null
+    ? `The data can no longer be read. By ${time(erasure.due_at)} it will be wiped from every file.`
+    : `Done: wiped from every node and the archive at ${time(erasure.done_at)}.`;
 }

@@ -1,5 +1,6 @@
 // Forking a conversation: it goes on from one of its messages under another id.
 
+import { addressOf } from "./address.js";
 import { fork } from "./client.js";
 import { field, h, problem } from "./dom.js";
 
@@ -13,7 +14,7 @@ export function forkForm(id, seq) {
     button.disabled = true;
     try {
       await fork(id, seq, name.value);
-      location.hash = `#/conversations/${encodeURIComponent(name.value)}`;
+      location.hash = addressOf({ id: name.value });
     } catch (error) {
       said.replaceChildren(problem(error));
       button.disabled = false;

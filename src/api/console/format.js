@@ -40,11 +40,16 @@ export function time(stamp) {
   return date.toDateString() === new Date().toDateString() ? clock : `${date.toLocaleDateString("en-CA")} ${clock}`;
 }
 
+/** A number with very many digits arrives as an object. */
+function isNumber(value) {
+  return Object(value) instanceof Number;
+}
+
 const RFC_3339 = /^\d{4}-\d\d-\d\d[t ]\d\d:\d\d:\d\d(\.\d+)?(z|[+-]\d\d:\d\d)$/i;
 
 /** The date that a message brought, or else the time at which it was stored. */
 export function dateOf({ created_at, inserted_at }) {
-  const ms = typeof created_at === "number" ? created_at * 1_000 : NaN;
+  const ms = isNumber(created_at) ? created_at * 1_000 : NaN;
   const own = new Date(RFC_3339.test(created_at) ? created_at : ms);
   return Math.abs(own.getUTCFullYear()) <= 9_999 ? own.toISOString() : inserted_at;
 }
@@ -57,7 +62,7 @@ const SECONDS_MAX = 1e11;
 export function timeLine({ role, metadata, created_at }) {
   if (metadata?.window?.timed !== true || !/^(user|human)$/i.test(role)) return null;
   const fromUnix = (number) => new Date(number > SECONDS_MAX ? number : number * 1_000).toJSON();
-  const fields = ISO_8601.exec(typeof created_at === "number" ? fromUnix(created_at) : created_at);
+  const fields = ISO_8601.exec(isNumber(created_at) ? fromUnix(created_at) : created_at);
   if (fields === null) return null;
   const [, day, clock = "00:00", hours = "+00", minutes = "00"] = fields;
   const weekday = new Date(day).toLocaleDateString("en-GB", { weekday: "long", timeZone: "UTC" });

@@ -1,94 +1,97 @@
-// The live stream. Server-sent events are read from a fetch, because an EventSource cannot send a key.
+// The frames of the stream, newest first.
 
-import { currentHistory, follow } from "./client.js";
-import { h, pause, say } from "./dom.js";
+import { field, h, say } from "./dom.js";
 import { count, plural, range } from "./format.js";
 import { message } from "./message.js";
 import { openReplies } from "./replies.js";
+import { followStream } from "./stream.js";
 
-/** Most frames that are kept on the page. */
+/** Most frames that are kept on the page, and most that are held back during a pause. */
 const SHOWN_MAX = 300;
 const METADATA_CHARS_MAX = 200;
-const AGAIN_MS = 1_000;
+/** These are not changes of the conversation, and `openReplies` shows them. */
+const REPLY_FRAMES = ["replies", "chunks", "reply_ended"];
 
-export function live({ root, id, signal, load }) {
+/** Returns no function for updates, because the stream itself tells of redactions, erasures and restores. */
+export function live({ root, id, signal, place, latest }) {
   const list = h("div", { class: "messages", role: "log", "aria-label": "Frames, newest first" });
+  // A pause holds frames back, but the stream goes on, so that a redaction still reaches the page.
+  const held = h("div");
+  let isPaused = false;
   const said = h("p", { class: "muted", role: "status" });
   const from = h(
     "select",
-    {},
+    { onchange: () => (place.keep({ from: from.value || null }), start()) },
     h("option", { value: "" }, "from now on"),
-    h("option", { value: "0" }, "from the beginning"),
+    h("option", { value: "0", selected: place.params.from === "0" }, "from the beginning"),
   );
-  const button = h("button", { type: "button", class: "primary" }, "Stop");
-  root.append(
-    h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button),
-    said,
-    ...openReplies(id, signal),
-    list,
-  );
+  const button = h("button", { type: "button", onclick: togglePause }, "Pause");
+  const replies = openReplies(id, signal);
+  root.append(h("div", { class: "row" }, field("Begin", from), button), said, ...replies.elements, list);
 
-  // The heading is updated when frames come, but at most once per second.
-  let telling = null;
-  const tell = () => {
-    telling ??= setTimeout(() => {
-      telling = null;
-      load().catch(() => {});
-    }, AGAIN_MS);
-  };
-  let running = new AbortController();
-  signal.addEventListener("abort", () => running.abort());
-  async function run() {
-    running = new AbortController();
-    const mine = running.signal;
-    button.textContent = "Stop";
+  const frames = new WeakMap();
+  function row(frame) {
+    const element = shown(frame);
+    frames.set(element, frame);
+    return element;
+  }
+  function prepend(to, ...rows) {
+    to.prepend(...rows);
+    while (to.children.length > SHOWN_MAX) to.lastChild.remove();
+  }
+  function togglePause() {
+    isPaused = !isPaused;
+    button.textContent = isPaused ? "Resume" : "Pause";
+    prepend(list, ...held.children);
+  }
+  function clear() {
     list.replaceChildren();
-    let cursor = from.value === "" ? null : Number(from.value);
-    let history = currentHistory;
-    let ended = false;
-    const onFrame = (frame) => {
-      history = frame.history ?? history;
-      if (frame.type === "ping") return;
-      cursor = frame.version;
-      // With a seq, only one message is redacted.
-      const isErased = frame.type === "erased" && frame.seq === undefined;
-      if (isErased || frame.type === "reset") list.replaceChildren();
-      ended = isErased || frame.type === "tombstoned";
-      say(said, `Connected, at version ${count(cursor)}`);
-      list.prepend(shown(frame));
-      tell();
-      while (list.children.length > SHOWN_MAX) list.lastChild.remove();
-    };
-    while (!mine.aborted && !ended) {
-      try {
-        await follow(id, { cursor, history }, mine, () => say(said, "Connected, waiting for changes"), onFrame);
-        // An orderly end: the node shuts down, or the conversation is deleted and everything was sent.
-        if (!ended) say(said, "The stream ended, connecting again");
-      } catch (error) {
-        if (mine.aborted) break;
-        say(said, `${error.message ?? "The connection broke."} Trying again.`);
-        // A cluster that is being restored may not have the conversation yet.
-        if (error.status === 404 && history !== currentHistory) list.replaceChildren();
-        else if (error.status >= 400 && error.status < 500) break;
-      }
-      await pause(AGAIN_MS, mine);
+    held.replaceChildren();
+  }
+  function redact(seq) {
+    for (const element of [...list.children, ...held.children]) {
+      const frame = frames.get(element);
+      if (frame.seq !== seq) continue;
+      if (frame.type === "metadata") element.replaceWith(row({ ...frame, metadata: {} }));
+      if (frame.type !== "event") continue;
+      const { role, token_count, created_at, inserted_at } = frame.event;
+      const event = { seq, role, token_count, created_at, inserted_at, parts: [], erased: true };
+      element.replaceWith(row({ ...frame, event }));
     }
-    if (ended) say(said, "The conversation was deleted or erased: this is the end of its stream.");
-    if (!signal.aborted && running.signal === mine) stopped();
   }
-  function stopped() {
-    button.textContent = "Start";
-    if (running.signal.aborted) say(said, "Stopped");
+
+  let isDeleted = latest().status !== "active";
+  function onFrame(frame) {
+    replies.onFrame(frame);
+    if (REPLY_FRAMES.includes(frame.type)) return;
+    if (frame.type === "opened") return say(said, "Connected, waiting for changes");
+    if (frame.type === "closed") {
+      if (frame.error?.status === 404) clear();
+      return say(said, whyClosed(frame.error, isDeleted));
+    }
+    if (frame.type === "erased" && frame.seq !== undefined) redact(frame.seq);
+    else if (frame.type === "erased" || frame.type === "reset") clear();
+    isDeleted = frame.type === "tombstoned";
+    say(said, `Connected, at version ${count(frame.version)}`);
+    prepend(isPaused ? held : list, row(frame));
   }
-  button.addEventListener("click", () => {
-    if (button.textContent === "Start") run();
-    else running.abort();
-  });
-  from.addEventListener("change", () => {
+
+  let running = new AbortController();
+  function start() {
     running.abort();
-    run();
-  });
-  run();
+    running = new AbortController();
+    clear();
+    const cursor = from.value === "" ? latest().version : 0;
+    followStream(id, AbortSignal.any([signal, running.signal]), { cursor, includeEvents: true }, onFrame);
+  }
+  start();
+}
+
+function whyClosed(error, isDeleted) {
+  // A node without a quorum opens no stream, though it responds to other reads.
+  if (error?.code === "unreachable") return "Not connected. Trying again.";
+  if (error) return `Not connected: ${error.message}`;
+  return isDeleted ? "The conversation was deleted: this is the end of its stream." : "The stream ended.";
 }
 
 /** Shows a frame as a message, or as one line. */

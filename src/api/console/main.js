@@ -1,9 +1,10 @@
-// Chooses the view by the fragment of the URL, which the server never sees.
+// Chooses the view by the address.
 //
-// Reading order: this file, a view (`browser`, `conversation`, `cluster`), `client` for requests, `dom` for
-// elements.
+// Reading order: this file, `address`, a view (`browser`, `conversation`, `cluster`), `current` for how it is updated,
+// `client` for requests, `dom` for elements.
 
 import * as access from "./access.js";
+import { readAddress } from "./address.js";
 import { showBrowser } from "./browser.js";
 import { showCluster } from "./cluster.js";
 import { showConversation } from "./conversation.js";
@@ -18,7 +19,8 @@ function show(event) {
   // Requests of the previous view are no longer needed.
   leaving.abort();
   leaving = new AbortController();
-  const [view, id, seq, tab] = route();
+  const address = readAddress();
+  const { view, id, params } = address;
   for (const link of document.querySelectorAll("nav a")) {
     if (link.dataset.view === view) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
@@ -29,23 +31,10 @@ function show(event) {
   document.title = `${title} · Fastpaca`;
   if (view === "cluster") showCluster(root, leaving.signal);
   else if (view === "erasures") showErasure(root, leaving.signal, id);
-  else if (id === undefined) showBrowser(root, leaving.signal);
-  else showConversation(root, leaving.signal, id, seq, tab);
+  else if (id === undefined) showBrowser(root, leaving.signal, params);
+  else showConversation(root, leaving.signal, address);
   // After a link was followed, the keyboard focus moves to the new view.
   if (event?.type === "hashchange") main.focus({ preventScroll: true });
-}
-
-/** The name of the view, and the number of an erasure, or the id of a conversation, a seq in it and a tab. */
-function route() {
-  const [, view, id, seq, tab] = location.hash.split("/");
-  if (view === "erasures" && /^\d+$/.test(id)) return [view, id];
-  if (view === "cluster") return [view];
-  if (view !== "conversations") return ["conversations"];
-  try {
-    return id ? [view, decodeURIComponent(id), Number(seq), tab] : [view];
-  } catch {
-    return [view];
-  }
 }
 
 theme.start();

@@ -27,6 +27,12 @@ export function roleClass(role) {
   return ROLES.includes(role) ? role : role === "model" ? "assistant" : "other";
 }
 
+/** Returns `summary` or `marker` for a message of a window that stands for a range of the log, and `null` otherwise. */
+export function standIn({ to_seq, metadata }) {
+  if (to_seq === undefined) return null;
+  return metadata?.window?.omitted ? "marker" : "summary";
+}
+
 /** The first of some keys of metadata, each with its value. */
 export function chips(entries) {
   const chip = ([key, value]) => {
@@ -43,17 +49,28 @@ export function chips(entries) {
  * `actions` returns more elements for the message's details, which are built when they are first opened.
  * `footer` follows the content, and `link` the role. `previous` is the event before it in the log.
  */
-export function message(event, { actions = () => [], footer = null, link = null, previous } = {}) {
-  const isSummary = event.to_seq !== undefined;
+export function message(event, options = {}) {
+  try {
+    return article(event, options);
+  } catch {
+    // Clients may store any JSON. What cannot be drawn is shown as it is, and spoils no other row.
+    const { seq, to_seq, role, token_count, inserted_at, taken_back, ...rest } = event;
+    const parts = [{ type: "Malformed", message: rest }];
+    return article({ seq, to_seq, role, token_count, inserted_at, taken_back, parts }, options);
+  }
+}
+
+function article(event, { actions = () => [], footer = null, link = null, previous }) {
+  const kind = standIn(event);
   const blocks = blocksOf(event);
   // Anthropic, Gemini and Bedrock send tool results in the user's role.
-  const isResult = event.role === "user" && blocks.length > 0 && blocks.every(({ kind }) => kind === "result");
+  const isResult = event.role === "user" && blocks.length > 0 && blocks.every((block) => block.kind === "result");
   const role = isResult ? "tool" : event.role;
   const seq = range(event.seq, event.to_seq ?? event.seq);
   const date = dateOf(event);
   const line = isResult ? null : timeLine(event);
   const tokens = plural(event.token_count, "token");
-  const isReply = !isSummary && roleClass(role) === "assistant";
+  const isReply = kind === null && roleClass(role) === "assistant";
   const usage = isReply && tokensOf(event);
   const figures = [usage, isReply && durationOf(event, previous)].filter(Boolean);
   const metadata = Object.entries(event.metadata ?? {}).filter(
@@ -83,12 +100,12 @@ export function message(event, { actions = () => [], footer = null, link = null,
   });
   return h(
     "article",
-    { class: event.taken_back ? "message rewound" : "message", "data-role": isSummary ? "summary" : roleClass(role) },
+    { class: event.taken_back ? "message rewound" : "message", "data-role": kind ?? roleClass(role) },
     h(
       "header",
       {},
       h("span", { class: "muted" }, `#${seq}`),
-      h("b", { class: "role" }, isSummary ? "summary" : role),
+      h("b", { class: "role" }, kind ?? role),
       h("span", { class: "muted tokens" }, tokens),
       link,
     ),

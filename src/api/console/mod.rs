@@ -6,7 +6,7 @@
 //! types). Paths inside the page are relative, so that it also works behind a proxy's prefix.
 
 use axum::body::Body;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,6 +19,8 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JS: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
+/// People type this too, but the page's relative paths would not work from there.
+const WITH_SLASH: &str = "/console/";
 
 /// One file of the page.
 struct Asset {
@@ -39,12 +41,14 @@ static ASSETS: &[Asset] = assets![
     "/console/icon.svg" SVG "icon.svg",
     "/console/main.js" JS "main.js",
     "/console/access.js" JS "access.js",
+    "/console/address.js" JS "address.js",
     "/console/browser.js" JS "browser.js",
     "/console/calls.js" JS "calls.js",
     "/console/chart.js" JS "chart.js",
     "/console/client.js" JS "client.js",
     "/console/cluster.js" JS "cluster.js",
     "/console/conversation.js" JS "conversation.js",
+    "/console/current.js" JS "current.js",
     "/console/dom.js" JS "dom.js",
     "/console/erase.js" JS "erase.js",
     "/console/fork.js" JS "fork.js",
@@ -61,6 +65,8 @@ static ASSETS: &[Asset] = assets![
     "/console/search.js" JS "search.js",
     "/console/sent.js" JS "sent.js",
     "/console/steps.js" JS "steps.js",
+    "/console/stream.js" JS "stream.js",
+    "/console/terms.js" JS "terms.js",
     "/console/theme.js" JS "theme.js",
     "/console/usage.js" JS "usage.js",
     "/console/verdict.js" JS "verdict.js",
@@ -70,12 +76,15 @@ static ASSETS: &[Asset] = assets![
 ];
 
 pub(super) fn paths() -> impl Iterator<Item = &'static str> {
-    ASSETS.iter().map(|asset| asset.path)
+    ASSETS.iter().map(|asset| asset.path).chain([WITH_SLASH])
 }
 
 /// Serves a file of the console, or `304` if the browser has it cached. The ETag is a hash of the content, so
 /// browsers see a new release immediately.
 pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Result<Response, ApiError> {
+    if uri.path() == WITH_SLASH {
+        return Ok(Redirect::to("../console").into_response());
+    }
     let asset = ASSETS.iter().find(|asset| asset.path == uri.path()).ok_or(ApiError::NoRoute)?;
     let etag = format!("W/\"{:016x}\"", xxh3_64(asset.text.as_bytes()));
     let known = headers.get(header::IF_NONE_MATCH).is_some_and(|given| given.as_bytes() == etag.as_bytes());

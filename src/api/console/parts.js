@@ -56,10 +56,12 @@ export function json(value) {
 }
 
 function read(part) {
+  // The server checks the parts of a message, but not the parts within those.
+  if (typeof part !== "object" || part === null) return [{ kind: "other", name: "", input: json(part) }];
   const type = typeOf(part);
   if (type === "step-start" || type === "data-erased") return [];
   if (type === "steering-message" && Array.isArray(part.parts))
-    return [{ kind: "other", name: "The user steers", input: gist(part) }];
+    return [{ kind: "other", name: "The user steers", input: gist(part) || json(part.parts) }];
   if (/thinking|reasoning/.test(type) || part.thought === true) return [{ kind: "reasoning", text: reasoningOf(part) }];
   const said = text(part.text, part.refusal);
   if (said !== undefined) return [{ kind: "text", text: said }];

@@ -8,13 +8,11 @@ import { gist } from "./parts.js";
 /** A list of the queued messages, and a function that reads them again. */
 export function queuedMessages(id, signal) {
   const element = h("div", { class: "messages replies", "aria-label": "Queued messages" });
-  let drawn = -1;
+  let newest;
   const refresh = async () => {
-    const { version, messages } = await getLocal(conversationPath(id, "/queue"), signal);
-    // An earlier request may take longer than a later one.
-    if (version < drawn) return;
-    drawn = version;
-    element.replaceChildren(...messages.map(waiting));
+    const reading = (newest = getLocal(conversationPath(id, "/queue"), signal).catch(() => ({ messages: [] })));
+    const { messages } = await reading;
+    if (reading === newest) element.replaceChildren(...messages.map(waiting));
   };
   return { element, refresh };
 }

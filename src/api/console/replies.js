@@ -1,13 +1,11 @@
 // The replies that are being written, as they grow. One disappears when it ends: its message is then in the log. A reply
 // that ends without a message leaves its outcome instead, until the conversation goes on.
 
-import { conversationPath, currentHistory, follow, getLocal, stopReply } from "./client.js";
-import { h, pause, problem } from "./dom.js";
+import { conversationPath, getLocal, stopReply } from "./client.js";
+import { h, problem } from "./dom.js";
 import { queuedMessages } from "./queue.js";
 
-const AGAIN_MS = 1_000;
-
-/** The elements that show the open replies and the queue of a conversation until `signal` is aborted. */
+/** The `elements` that show the open replies and the queue of a conversation. `onFrame` takes the frames of `followStream`. */
 export function openReplies(id, signal) {
   const list = h("div", { class: "messages replies", "aria-label": "Open replies" });
   const open = new Map();
@@ -16,41 +14,32 @@ export function openReplies(id, signal) {
     open.delete(reply);
   };
   const queue = queuedMessages(id, signal);
-  const showQueue = () => queue.refresh().catch(() => queue.element.replaceChildren());
   const outcome = lastOutcome(id, signal);
-  let isOver = false;
+  /** While a stream catches up, reading the queue and the outcome for each old frame would be a waste. */
+  let hasCaughtUp = false;
   const onFrame = (frame) => {
-    isOver = frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined);
-    if (["replies", "reply_ended"].includes(frame.type) || outcome.isShown()) outcome.refresh();
-    if (frame.type === "replies") {
+    if (frame.type === "opened" || frame.type === "closed") {
+      // The next connection begins each reply again.
+      [...open.keys()].forEach(forget);
+      for (const { element } of [queue, outcome]) element.replaceChildren();
+      hasCaughtUp = false;
+    } else if (frame.type === "replies") {
       for (const reply of open.keys()) if (!frame.open.some((listed) => listed.id === reply)) forget(reply);
       for (const listed of frame.open.filter((listed) => !open.has(listed.id))) {
         open.set(listed.id, growing(id, listed.id));
         list.append(open.get(listed.id).element);
       }
+      hasCaughtUp = true;
     } else if (frame.type === "chunks") {
       open.get(frame.reply)?.add(frame);
     } else if (frame.type === "reply_ended") {
       forget(frame.reply);
-    } else if (frame.type === "queue" || frame.type === "erased") {
-      showQueue();
     }
+    if (!hasCaughtUp) return;
+    if (["replies", "reply_ended"].includes(frame.type) || outcome.isShown()) outcome.refresh();
+    if (["replies", "queue", "erased"].includes(frame.type)) queue.refresh();
   };
-  // A cluster that is being restored may not have the conversation yet.
-  const history = currentHistory;
-  const isFinal = ({ status }) => (status === 404 ? history === currentHistory : status >= 400 && status < 500);
-  (async () => {
-    while (!signal.aborted && !isOver) {
-      // The log next to this element reports errors.
-      await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, showQueue, onFrame).catch(
-        (error) => (isOver = isFinal(error)),
-      );
-      // The next connection begins each reply again.
-      [...open.keys()].forEach(forget);
-      await pause(AGAIN_MS, signal);
-    }
-  })();
-  return [list, outcome.element, queue.element];
+  return { elements: [list, outcome.element, queue.element], onFrame };
 }
 
 /** The outcome of the newest reply, if that has appended no message, and a function that reads it again. */
@@ -88,13 +77,12 @@ function withoutMessage({ id, status, error }) {
 function growing(id, reply) {
   const text = h("p", { class: "text", dir: "auto" });
   const body = h("div", { class: "body" }, text);
-  const stop = () => stopReply(id, reply).catch((error) => body.append(problem(error)));
   const element = h(
     "article",
     { class: "message", "data-role": "assistant", "aria-busy": "true" },
     h("header", {}, h("b", { class: "role" }, "assistant"), h("span", { class: "muted", title: reply }, "replying")),
     body,
-    h("button", { type: "button", class: "stop", onclick: stop }, "Stop"),
+    stopControls(id, reply),
   );
   const all = [];
   const add = ({ chunks, replaced }) => {
@@ -105,4 +93,20 @@ function growing(id, reply) {
     body.scrollTop = body.scrollHeight;
   };
   return { element, add };
+}
+
+/** A button that asks before it stops a reply, since a user is waiting for that. */
+function stopControls(id, reply) {
+  const ask = (isAsking) => {
+    question.hidden = !isAsking;
+    button.disabled = isAsking;
+    (isAsking ? cancel : button).focus();
+  };
+  const stop = () => stopReply(id, reply).catch((error) => said.replaceChildren(problem(error)));
+  const button = h("button", { type: "button", class: "stop", onclick: () => ask(true) }, "Stop reply…");
+  const cancel = h("button", { type: "button", onclick: () => ask(false) }, "Cancel");
+  const said = h("p", {}, "Stop this reply for its user? The text so far is kept.");
+  const confirm = h("button", { type: "button", onclick: stop }, "Yes, stop it");
+  const question = h("div", { class: "toolbar question", role: "alert", hidden: true }, said, confirm, cancel);
+  return [button, question];
 }

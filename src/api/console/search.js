@@ -1,10 +1,10 @@
 // The form that tells whether a word reached the model of one call.
 
-import { conversationPath, getLocal } from "./client.js";
 import { field, h, problem } from "./dom.js";
 import { count, plural, range } from "./format.js";
 import { logLink, why } from "./sent.js";
 import { stepsOf } from "./steps.js";
+import { termsOf } from "./terms.js";
 import { findWord, rangeOf } from "./verdict.js";
 
 /** A search reads at most this many pages of the log, the newest first. */
@@ -22,11 +22,15 @@ const GAPS = {
 };
 
 /** `show` names the call to search. The word stays, and is searched again in each call. */
-export function searchForm(id, signal) {
-  const word = h("input", { type: "search", name: "word", required: true });
+export function searchForm(id, place, read) {
+  const word = h("input", { type: "search", name: "word", required: true, value: place.params.word });
   const found = h("div", { class: "found", role: "status" });
   const submit = h("button", { type: "submit", class: "primary" }, "Find");
-  const onsubmit = (event) => (event.preventDefault(), find());
+  function onsubmit(event) {
+    event.preventDefault();
+    place.keep({ word: word.value });
+    find().catch((error) => found.replaceChildren(problem(error)));
+  }
   const element = h(
     "div",
     { hidden: true },
@@ -36,43 +40,41 @@ export function searchForm(id, signal) {
   let current;
   async function find() {
     const call = current;
-    found.replaceChildren();
-    if (element.hidden || word.value.trim() === "") return;
-    try {
-      call.log ??= await readLog(id, call.sent.ranges.at(-1).to_seq, signal);
-      if (call === current) found.replaceChildren(answer(id, call, word.value.trim()));
-    } catch (error) {
-      if (!signal.aborted) found.replaceChildren(problem(error));
-    }
+    const terms = () => termsOf(place.params.word ?? "");
+    if (element.hidden || terms().length === 0) return found.replaceChildren();
+    call.log ??= await readLog(read, call.sent.ranges.at(-1).to_seq);
+    if (call !== current) return;
+    const fresh = answer(id, call, terms());
+    // A screen reader would read an unchanged answer again.
+    if (fresh.textContent !== found.textContent) found.replaceChildren(fresh);
   }
   function show(call) {
+    if (call.reply.seq !== current?.reply.seq || call.isLast !== current.isLast) found.replaceChildren();
     current = { ...call };
     element.hidden = call.sent.ranges.length === 0;
-    find();
+    return find();
   }
   return { element, show };
 }
 
-/** The server's search skips rewound events, but an edit or a switch may since have rewound those that were sent. */
-async function readLog(id, to_seq, signal) {
+/** Includes rewound events, because an edit or a switch may since have rewound those that were sent. */
+async function readLog(read, to_seq) {
   const events = [];
   for (let pages = 0, cursor = null; ;) {
     const params = { order: "desc", to_seq, cursor, limit: 1_000 };
-    const page = await getLocal(conversationPath(id, "/events"), signal, params);
+    const page = await read("/events", params);
     events.push(...page.events);
     if (!page.has_more || ++pages === PAGES_MAX) return { events, isWhole: !page.has_more };
     cursor = page.next_cursor;
   }
 }
 
-function answer(id, call, word) {
-  const pattern = new RegExp(word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "iu");
-  const { verdict, hits, gap } = findWord(call, pattern);
+function answer(id, call, terms) {
+  const { verdict, hits, gap } = findWord(call, ...terms);
   const steps = stepsOf(call.reply);
   const isFirstOfSeveral = steps.count > 1 && !call.isLast;
   const item = (hit) => {
-    const { index, 0: match } = pattern.exec(hit.text);
-    const end = index + match.length;
+    const [index, end] = hit.term.locate(hit.text);
     return h(
       "li",
       {},
@@ -82,13 +84,14 @@ function answer(id, call, word) {
         "q",
         { dir: "auto" },
         hit.text.slice(Math.max(0, index - CONTEXT), index),
-        h("mark", {}, match),
+        h("mark", {}, hit.text.slice(index, end)),
         hit.text.slice(end, end + CONTEXT),
       ),
     );
   };
   const notes = [
     GAPS[gap],
+    terms.length > 1 && "A message counts only if it has all of these words.",
     steps.count > 1 && call.isLast && `This is about the last of ${count(steps.count)} steps.`,
     isFirstOfSeveral && !steps.hasLast && "The later steps are not recorded, and may have differed.",
     verdict !== "yes" && "The search does not cover instructions, tools, the contents of files or redacted text.",

@@ -1,5 +1,6 @@
 // Shows what one model call was sent.
 
+import { addressOf } from "./address.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { gist } from "./parts.js";
@@ -19,7 +20,7 @@ const WHY = {
 const FATES = { whole: "in", reduced: "in part", summarised: "summarised", left_out: "left out", unknown: "unknown" };
 
 export function logLink(id, seq, text) {
-  return h("a", { href: `#/conversations/${encodeURIComponent(id)}/${seq}` }, text);
+  return h("a", { href: addressOf({ id, seq }) }, text);
 }
 
 /** Says in a few sentences what a call was sent. `step` names the call among several steps of its reply. */

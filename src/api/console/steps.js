@@ -7,7 +7,8 @@
 export function stepsOf({ parts, metadata }) {
   const count = Math.max(1, parts.filter((part) => part.type === "step-start").length);
   const record = metadata?.window?.steps;
-  if (record?.count !== count || !Array.isArray(record.tokens) || !(record.span >= 1)) return { count, entries: [] };
+  const isRecord = Array.isArray(record?.tokens) && Number.isInteger(record.span) && record.span >= 1;
+  if (!isRecord || record.count !== count) return { count, entries: [] };
   const figure = (value) => (Number.isFinite(value) ? value : null);
   const billedAt = (at) => figure(record.tokens[at]?.[0]);
   return {

@@ -8,18 +8,22 @@ const VERDICTS = ["yes", "perhaps", "no"];
 
 /**
  * `sent` describes the first step of `reply`, or with `isLast` its last. `log` has the `events` before the reply, and
- * says whether they are all. Each hit has a `verdict` and its `cause`. `gap` names what keeps a `no` from being certain.
+ * says whether they are all. A message is a hit if each of the `terms` accepts one of its texts in `test`. Each hit has a
+ * `verdict` and its `cause`, which are those of its least certain `term`. `gap` names what keeps a `no` from being certain.
  */
-export function findWord({ sent, reply, isLast, log }, pattern) {
+export function findWord({ sent, reply, isLast, log }, ...terms) {
   const steps = stepsOf(reply);
   // Only this adapter applies `toModelOutput`, and the record names the tools of the last step.
   const converted = sent.format !== "ai-sdk" ? [] : isLast || steps.count === 1 ? steps.converted : undefined;
-  const best = (seq, texts, judge) =>
-    texts
-      .filter(({ text }) => pattern.test(text))
-      .map((hit) => ({ seq, text: hit.text, ...withDoubts(judge(hit), hit, sent, converted, pattern) }))
-      .sort(byVerdict)
-      .slice(0, 1);
+  const best = (seq, texts, judge) => {
+    const bestOf = (term) =>
+      texts
+        .filter(({ text }) => term.test(text))
+        .map((hit) => ({ seq, term, text: hit.text, ...withDoubts(judge(hit), hit, sent, converted, term) }))
+        .sort(byVerdict)[0];
+    const hits = terms.map(bestOf);
+    return hits.includes(undefined) ? [] : hits.sort(byVerdict).slice(-1);
+  };
   const events = new Map([...log.events, ...sent.events].map((event) => [event.seq, event]));
   const hits = [
     ...sent.summaries
@@ -57,7 +61,7 @@ function textsOf({ role, parts }) {
         .map((inner) => (["file", "excerpts"].includes(inner.kind) ? inner : { ...inner, kind, failed }));
     return kind === "image" ? [] : [{ kind, text: text ?? `${name} ${input}` }];
   };
-  return parts.flatMap((part) => {
+  const all = parts.flatMap((part) => {
     const blocks = blocksOf({ role, parts: [part] });
     const tool = part.toolName ?? blocks[0]?.name;
     const modelOutput = part.toolMetadata?.modelOutput;
@@ -69,6 +73,17 @@ function textsOf({ role, parts }) {
     const forModel = { kind: "result", text: modelOutput, isForModel: true };
     return [...texts, forModel].map((text) => ({ ...text, tool, modelOutput }));
   });
+  const said = all.filter(({ kind }) => kind === "text");
+  // Claude begins a new part at each citation, in mid-sentence.
+  const joined = said.length > 1 ? [{ kind: "text", text: said.map(({ text }) => text).join("") }] : [];
+  return [...all, ...joined, ...all.flatMap(unescaped)];
+}
+
+/** The arguments and results of tools are often JSON, in which `São` may be `S\u00e3o`. */
+function unescaped(each) {
+  if (each.kind === "text") return [];
+  const text = each.text.replace(/\\(u[\da-fA-F]{4}|["\\/bfnrt])/g, (escape) => JSON.parse(`"${escape}"`));
+  return text === each.text ? [] : [{ ...each, text }];
 }
 
 /** The texts of a reply that preceded its last model call, each with the number of its step. */
@@ -107,7 +122,7 @@ function judgeEvent(sent, seq, { kind, text }, texts) {
 }
 
 /** What was sent may still have lacked the text, through what happens after the server. */
-function withDoubts(judged, { kind, tool, failed, modelOutput, isForModel }, sent, converted, pattern) {
+function withDoubts(judged, { kind, tool, failed, modelOutput, isForModel }, sent, converted, term) {
   if (judged.verdict !== "yes") return judged;
   const doubt = (cause) => ({ verdict: "perhaps", cause });
   if (kind === "file") return doubt("file_name");
@@ -117,7 +132,7 @@ function withDoubts(judged, { kind, tool, failed, modelOutput, isForModel }, sen
   const isConverted = converted?.includes(tool);
   // Unless the tools are recorded, both the output and its conversion must have the word.
   if (isForModel) return isConverted ? judged : doubt("converted");
-  if (isConverted === false || (modelOutput !== undefined && pattern.test(modelOutput))) return judged;
+  if (isConverted === false || (modelOutput !== undefined && term.test(modelOutput))) return judged;
   return doubt(isConverted && modelOutput !== undefined ? "hidden" : "converted");
 }
 

@@ -19,7 +19,8 @@ export function waitingCalls(events) {
       // Gemini's calls may have only a name.
       const id = CALL_IDS.map((name) => inner[name]).find(Boolean) ?? inner.name;
       const blocks = blocksOf({ parts: [part] });
-      const name = part.type === "mcp_approval_request" ? part.name : blocks.find(({ kind }) => kind === "call")?.name;
+      const isRemote = part.type === "mcp_approval_request" && typeof part.name === "string";
+      const name = isRemote ? part.name : blocks.find(({ kind }) => kind === "call")?.name;
       const isDenied = part.state === "output-denied" || part.approval?.approved === false;
       if (part.type === "tool-approval-request") {
         for (const call of calls) if (call.id === id) Object.assign(call, { isAsking: true, request: part.approvalId });
@@ -30,7 +31,7 @@ export function waitingCalls(events) {
         const answered = calls.find((call) => call.id === id);
         calls = calls.filter((call) => call !== answered);
       } else if (!event.metadata?.interrupted) {
-        const isAsking = part.state === "approval-requested" || part.type === "mcp_approval_request";
+        const isAsking = part.state === "approval-requested" || isRemote;
         calls.push({ seq: event.seq, id, name, isAsking });
       }
     }

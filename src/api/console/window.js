@@ -1,10 +1,10 @@
 // Draws the window: how the budget is filled, and which parts of the log are included, summarised, or left
 // out and why.
 
-import { conversationPath, getLocal } from "./client.js";
+import { addressOf } from "./address.js";
 import { field, h, problem } from "./dom.js";
 import { count, plural, range } from "./format.js";
-import { cut, message, roleClass } from "./message.js";
+import { cut, message, roleClass, standIn } from "./message.js";
 import { json } from "./parts.js";
 
 const ROWS_MAX = 200;
@@ -43,78 +43,97 @@ export const STEPS = {
   half: "with half of the window",
 };
 
-export async function windowView({ root, id, signal, load }) {
-  const call = await newestCall(id, signal).catch((error) => void root.append(problem(error)));
-  const number = (value) =>
-    h("input", { type: "number", min: "0", step: "1", inputmode: "numeric", placeholder: "as it is", value });
-  const model = h("input", { placeholder: "none", value: call?.model });
-  const budget = number(call?.budget_tokens);
-  const version = number();
+export function windowView({ root, id, place, read, latest }) {
+  const number = (name) =>
+    h("input", { name, type: "number", min: "0", step: "1", inputmode: "numeric", placeholder: "as it is" });
+  const model = h("input", { name: "model", placeholder: "none" });
+  const budget = number("budget_tokens");
   const format = h(
     "select",
-    { onchange: () => draw() },
+    { name: "format", onchange: () => form.requestSubmit() },
     h("option", { value: "" }, "no provider"),
     FORMATS.map((name) => h("option", { value: name }, name)),
   );
-  const drawn = h("div");
-  root.append(
-    h(
-      "form",
-      { class: "row", onsubmit: (event) => (event.preventDefault(), draw()) },
-      field("For the model", model),
-      field("With a budget of", budget),
-      field("As of version", version),
-      field("As a request for", format),
-      h("button", { type: "submit", class: "primary" }, "Draw"),
-    ),
-    drawn,
+  const form = h(
+    "form",
+    { class: "row", onsubmit },
+    field("For the model", model),
+    field("With a budget of", budget),
+    field("As of version", number("at_version")),
+    field("As a request for", format),
+    h("button", { type: "submit", class: "primary" }, "Draw"),
   );
-  async function draw() {
-    const isAsCall = call && budget.value === String(call.budget_tokens) && model.value === (call.model ?? "");
-    try {
-      const [conversation, found] = await Promise.all([
-        load(),
-        getLocal(conversationPath(id, "/window"), signal, {
-          explain: "true",
-          model: model.value,
-          budget_tokens: budget.value,
-          reserved_tokens: call?.reserved_tokens ?? null,
-          at_version: version.value,
-          format: format.value,
-        }),
-      ]);
-      const inForce = budget.value === "" ? conversation.token_budget : Number(budget.value);
-      // For a whole request, the threshold of compaction refers to its own budget.
-      const settings = Number.isInteger(call?.reserved_tokens)
-        ? { ...conversation, token_budget: inForce }
-        : conversation;
-      // The budget of that call is already the halved one.
-      if (isAsCall && call.ranges.some(({ reasons }) => reasons.includes("half"))) found.cut_by ??= "half";
-      drawn.replaceChildren(
-        basis(id, call, isAsCall, found),
-        format.value === "" ? diagram(found, inForce, settings) : nextRequest(found, inForce),
-      );
-    } catch (error) {
-      if (signal.aborted) return;
-      const isWaiting = ["nothing_to_answer", "awaiting_results"].includes(error.code);
-      const notice = h("p", { role: "status" }, `There is no request to make yet: ${error.message}.`);
-      drawn.replaceChildren(isWaiting ? h("div", {}, notice, call && sentLink(id, call.seq)) : problem(error));
-    }
+  for (const input of form.querySelectorAll("[name]")) {
+    if (input.name in place.params) input.value = place.params[input.name];
   }
-  draw();
+  const shown = h("div");
+  root.append(form, shown);
+  let call;
+  let newest;
+  let drawn;
+
+  function onsubmit(event) {
+    event.preventDefault();
+    place.keep(Object.fromEntries(new FormData(form)));
+    draw().catch(fail);
+  }
+  async function draw() {
+    const { at_version, format, ...own } = place.params;
+    const asked = { model: own.model ?? model.defaultValue, budget_tokens: own.budget_tokens ?? budget.defaultValue };
+    const isAsCall = call && asked.model === model.defaultValue && asked.budget_tokens === budget.defaultValue;
+    const query = { ...asked, at_version, format, reserved_tokens: call?.reserved_tokens, explain: true };
+    const reading = (newest = read("/window", query));
+    const found = await reading;
+    const conversation = latest();
+    const inForce = asked.budget_tokens === "" ? conversation.token_budget : Number(asked.budget_tokens);
+    // Drawing the same again would fold what the reader has unfolded.
+    const content = JSON.stringify([found, query, inForce, call]);
+    if (reading !== newest || content === drawn) return;
+    drawn = content;
+    // For a whole request, the threshold of compaction refers to its own budget.
+    const settings = Number.isInteger(call?.reserved_tokens)
+      ? { ...conversation, token_budget: inForce }
+      : conversation;
+    // The budget of that call is already the halved one.
+    if (isAsCall && call.ranges.some(({ reasons }) => reasons.includes("half"))) found.cut_by ??= "half";
+    shown.replaceChildren(
+      basis(id, call, isAsCall, found),
+      format ? nextRequest(found, inForce) : diagram(found, inForce, settings),
+    );
+  }
+  function fail(error) {
+    drawn = undefined;
+    const isWaiting = ["nothing_to_answer", "awaiting_results"].includes(error.code);
+    const notice = h("p", { role: "status" }, `There is no request to make yet: ${error.message}.`);
+    shown.replaceChildren(isWaiting ? h("div", {}, notice, call && sentLink(id, call.seq)) : problem(error));
+  }
+
+  return async function update() {
+    try {
+      call = await newestCall(read);
+      // A default replaces nothing that the user has typed.
+      model.defaultValue = call?.model ?? "";
+      budget.defaultValue = call?.budget_tokens ?? "";
+      await draw();
+    } catch (error) {
+      fail(error);
+      if (error.mayPass) throw error;
+    }
+  };
 }
 
 /** What the newest reply that has recorded its request was sent. */
-async function newestCall(id, signal) {
+async function newestCall(read) {
   const query = { order: "desc", limit: REPLY_SEARCHED_MAX, include_taken_back: false, media: "link" };
-  const { events } = await getLocal(conversationPath(id, "/events"), signal, query);
-  const reply = events.find(({ metadata }) => String(metadata?.window?.receipt).includes(":"));
-  const call = reply && (await getLocal(conversationPath(id, `/events/${reply.seq}/sent`), signal, { limit: 0 }));
+  const { events } = await read("/events", query);
+  const hasManifest = (receipt) => typeof receipt === "string" && receipt.includes(":");
+  const reply = events.find(({ metadata }) => hasManifest(metadata?.window?.receipt));
+  const call = reply && (await read(`/events/${reply.seq}/sent`, { limit: 0 }));
   return call?.budget_tokens === null ? undefined : call;
 }
 
 export function sentLink(id, seq, text = `What reply #${seq} was sent`) {
-  return h("a", { class: "sent", href: `#/conversations/${encodeURIComponent(id)}/${seq}/sent` }, text);
+  return h("a", { class: "sent", href: addressOf({ id, seq, tab: "sent" }) }, text);
 }
 
 /** Says what the window assumes, since only the application knows its next call. */
@@ -205,8 +224,8 @@ function budgetBar(found, budget, conversation) {
     return element;
   };
   for (const each of found.messages) {
-    const kind = each.to_seq === undefined ? roleClass(each.role) : "summary";
-    const title = `#${range(each.seq, each.to_seq ?? each.seq)} ${each.role}: ${plural(each.token_count, "token")}`;
+    const kind = standIn(each) ?? roleClass(each.role);
+    const title = `#${range(each.seq, each.to_seq ?? each.seq)} ${standIn(each) ?? each.role}: ${plural(each.token_count, "token")}`;
     bar.append(slice(kind, each.token_count, title));
   }
   bar.append(
@@ -215,10 +234,10 @@ function budgetBar(found, budget, conversation) {
   const trigger = conversation.trigger_ratio * conversation.token_budget;
   const mark = h("span", { class: "mark", title: `needs compaction from ${count(Math.round(trigger))} tokens` });
   mark.style.insetInlineStart = `${(100 * trigger) / budget}%`;
-  const kinds = ["summary", "system", "user", "assistant", "tool", "other", "free"];
+  const kinds = ["summary", "marker", "system", "user", "assistant", "tool", "other", "free"];
   const tokens = new Map(kinds.map((kind) => [kind, 0]));
   for (const each of found.messages) {
-    const kind = each.to_seq === undefined ? roleClass(each.role) : "summary";
+    const kind = standIn(each) ?? roleClass(each.role);
     tokens.set(kind, tokens.get(kind) + each.token_count);
   }
   tokens.set("free", budget - found.used_tokens);
@@ -244,9 +263,9 @@ function budgetBar(found, budget, conversation) {
 
 /** What happened to each stretch of the log, in order. */
 function fates(found) {
-  const tokensIn = (from, to, isSummary) =>
+  const tokensIn = (from, to, kind = null) =>
     found.messages
-      .filter((each) => (each.to_seq !== undefined) === isSummary && each.seq >= from && each.seq <= to)
+      .filter((each) => standIn(each) === kind && each.seq >= from && each.seq <= to)
       .reduce((sum, each) => sum + each.token_count, 0);
   // Only a pin keeps a user message that a summary covers. The task is pinned without any metadata.
   const isSummarised = (seq) =>
@@ -257,25 +276,31 @@ function fates(found) {
       .filter((each) => each.to_seq === undefined && each.seq >= from && each.seq <= to && isPinned(each))
       .map((each) => `#${each.seq} is pinned`)
       .join(", ");
-  const leftOut = found.left_out
-    .map(({ from_seq, to_seq, reason }) => {
-      const inPart = reason === "parts_skipped" || reason === "results_cleared";
-      const tokens = inPart ? tokensIn(from_seq, to_seq, false) : null;
-      const fate = inPart ? "in part" : reason === "taken_back" ? "rewound" : "left out";
-      const why = (reason === "over_budget" && CUTS[found.cut_by]) || (REASONS[reason] ?? reason);
-      return { fate, from: from_seq, to: to_seq, tokens, why };
-    })
-    .sort((a, b) => a.from - b.from);
+  const leftOut = found.left_out.map(({ from_seq, to_seq, reason }) => {
+    const inPart = reason === "parts_skipped" || reason === "results_cleared";
+    const tokens = inPart ? tokensIn(from_seq, to_seq) : null;
+    const fate = inPart ? "in part" : reason === "taken_back" ? "rewound" : "left out";
+    const why = (reason === "over_budget" && CUTS[found.cut_by]) || (REASONS[reason] ?? reason);
+    return { fate, from: from_seq, to: to_seq, tokens, why };
+  });
+  // Only the notes tell that a message was shortened, or has lost its files.
+  for (const { seq, text } of found.notes ?? []) {
+    if (!found.messages.some((each) => each.seq === seq && standIn(each) === null)) continue;
+    const row = leftOut.find(({ fate, from, to }) => fate === "in part" && from <= seq && seq <= to);
+    if (row) row.why += `; ${row.from < row.to ? `in #${seq}, ` : ""}${text}`;
+    else leftOut.push({ fate: "in part", from: seq, to: seq, tokens: tokensIn(seq, seq), why: text });
+  }
+  leftOut.sort((a, b) => a.from - b.from);
   const kept = found.segments.flatMap(({ type, from_seq, to_seq }) => {
     if (type === "summary") {
-      const tokens = tokensIn(from_seq, to_seq, true);
+      const tokens = tokensIn(from_seq, to_seq, "summary");
       return [{ fate: "summarised", from: from_seq, to: to_seq, tokens, why: "replaced by a summary" }];
     }
     return between(from_seq, to_seq, leftOut).map(([from, to]) => ({
       fate: "in",
       from,
       to,
-      tokens: tokensIn(from, to, false),
+      tokens: tokensIn(from, to),
       why: pinnedIn(from, to),
     }));
   });
