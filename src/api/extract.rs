@@ -4,17 +4,17 @@
 use std::convert::Infallible;
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
-use http::Uri;
 use http::request::Parts as Head;
+use http::{Method, Uri};
 
 use super::error::{ApiError, BATCH_SETTING, BODY_SETTING};
 use super::scope::Scope;
 use super::transport::body::{Received, content_length};
 use super::transport::limits::Limits;
 use super::wire::etag::ConditionalGet;
-use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
-use super::wire::request::Expected;
+use super::wire::request::{Expected, check_deletion};
+use super::wire::{media_type, names};
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
 
 /// The validated `{id}` of a path, percent-decoded. The caller may access this conversation.
@@ -53,8 +53,8 @@ pub(crate) struct BatchBody(pub Received);
 /// A [`BatchBody`] that is rejected if it is large and too many large messages are waiting already.
 pub(crate) struct PacedBody(pub Received);
 
-/// The preconditions in the body of a `DELETE`. Most such requests have no body, and any other content is
-/// ignored.
+/// The preconditions in a body that most requests lack. Rejects a `DELETE` that has any other field, or a
+/// parameter that no earlier extractor has read.
 pub(crate) struct VersionInBody(pub Expected);
 
 /// An encoded piece of a conversation that is being restored. Any media type is accepted.
@@ -209,6 +209,15 @@ impl FromRequest<Scope> for VersionInBody {
         let app = &scope.app;
         let body =
             app.bodies.receive_any(&head.headers, body, app.limits.body_bytes, Some(BODY_SETTING)).await?;
+        if head.method == Method::DELETE {
+            if let Some(name) = names::unknown_parameter(head.uri.query()) {
+                return Err(ApiError::InvalidRequest(format!(
+                    "This DELETE has no parameter {name:?}, so nothing was deleted. To erase a conversation, \
+                     send ?erase=true. To redact one message, delete /events/SEQ"
+                )));
+            }
+            check_deletion(&body.bytes)?;
+        }
         Expected::in_any(&body.bytes).map(VersionInBody)
     }
 }

@@ -71,7 +71,7 @@ async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
 async fn camel_case_counts_and_unknown_names_are_listed() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("camel");
-    let settings = json!({"tokenBudget": 500, "triggerRatio": 0.1, "trigger_ratio": 0.5, "expiresInSeconds": 1,
+    let settings = json!({"tokenBudget": 500, "triggerRatio": 0.1, "trigger_ratio": 0.5, "expiresInSeconds": null,
                           "budget\n€": 1, "policy": {"config": {"maxTokens": 300}}});
     let created = client.put(&id, settings).await.expect(201);
     assert_eq!(created.header(IGNORED), "expiresInSeconds, budget%0A%E2%82%AC, triggerRatio");
@@ -94,6 +94,72 @@ async fn camel_case_counts_and_unknown_names_are_listed() {
     assert_eq!((window.header(IGNORED), &window.json["messages"][0]["seq"]), ("budget", &json!(1)));
     let window = client.get(&format!("{id}/window?budgetTokens=90000&budget_tokens=9")).await.expect(200);
     assert_eq!((window.header(IGNORED), &window.json["used_tokens"]), ("budgetTokens", &json!(0)));
+}
+
+#[tokio::test]
+async fn an_unknown_name_is_rejected_where_ignoring_it_does_harm() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("misspelt");
+    client.create(&id).await;
+    client.say(&id, "Hello", 1).await;
+    let list = async |query: &str| {
+        support::client::Response::of(client.raw(Method::GET, &format!("/v1/conversations?{query}"))).await
+    };
+    for (query, suggested) in [
+        ("user=ana", "metadata.user="),
+        ("metadata_user=ana&q=hello", "metadata.user="),
+        ("owned_by=ana&queue=due&wait=60", "metadata.KEY="),
+    ] {
+        assert!(list(query).await.fails(400, "invalid_request").contains(suggested), "{query}");
+    }
+    let harmless = list("limit=1&_=1798300000&signal=x&onConnection=x").await.expect(200);
+    assert_eq!(harmless.header(IGNORED), "_, signal, onConnection");
+
+    let event = json!({"role": "user", "content": "Hi"});
+    for (method, rest, body, suggested) in [
+        (Method::DELETE, "?purge=true", json!({}), "erase=true"),
+        (Method::DELETE, "?erase=true&seq=1", json!({}), "/events/SEQ"),
+        (Method::DELETE, "", json!({"erase": true}), "erase=true"),
+        (Method::DELETE, "/events/1?dry_run=true", json!({}), "dry_run"),
+        (Method::DELETE, "/queue/1?dry_run=true", json!({}), "dry_run"),
+        (Method::DELETE, "/retention?dry_run=true", json!({}), "dry_run"),
+        (Method::PUT, "", json!({"token_budget": 9, "expiresAt": "2999-01-01T00:00:00Z"}), "expires_at"),
+        (
+            Method::POST,
+            "/events",
+            json!({"event": event, "create": {"expiresInSeconds": 9}}),
+            "expires_in_seconds",
+        ),
+        (Method::POST, "/events", json!({"event": event, "owned_by": {"user": "ben"}}), "handle"),
+        (Method::POST, "/events", json!({"event": event, "create": {"ownedBy": {"user": "ben"}}}), "handle"),
+    ] {
+        let why = client.send(method, &format!("{id}{rest}"), body).await.fails(400, "invalid_request");
+        assert!(why.contains(suggested), "{rest}: {why}");
+    }
+    assert_eq!(client.get(&id).await.expect(200).json["version"], 1, "nothing was done");
+
+    let body = json!({"event": event, "owned_by": null, "metadata": {"owned_by": "ana", "expiresAt": 1}});
+    client.post(&id, body).await.expect(201);
+    let body = json!({"ifVersion": 3, "erase": null, "signal": {}, "_method": "DELETE"});
+    client.send(Method::DELETE, &format!("{id}?_=1"), body).await.expect(204);
+}
+
+#[tokio::test]
+async fn an_unset_time_changes_nothing() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("unset");
+    let before = client.put(&id, json!({"expires_at": "2999-01-01T00:00:00Z"})).await.expect(201).json;
+    for unset in ["0001-01-01T00:00:00Z", "0001-01-01T00:00:00", "0000-12-31T16:07:02-07:52"] {
+        let times = json!({"expires_at": unset, "created_at": unset, "updated_at": unset});
+        assert_eq!(client.put(&id, times).await.expect(200).json, before, "{unset}");
+    }
+    for epoch in [json!("1970-01-01T00:00:00Z"), json!("1970-01-01T01:00:00+01:00"), json!(0)] {
+        let dates = json!({"created_at": epoch, "updated_at": epoch});
+        assert_eq!(client.put(&id, dates).await.expect(200).json, before, "{epoch}");
+        client.put(&id, json!({"expires_at": epoch})).await.fails(400, "invalid_request");
+    }
+    let sliding = json!({"expires_at": "0001-01-01T00:00:00Z", "expires_in_seconds": 600});
+    assert_eq!(client.put(&id, sliding).await.expect(200).json["expires_in_seconds"], 600);
 }
 
 #[tokio::test]

@@ -201,7 +201,7 @@ async fn one_of_several_writes_under_the_same_etag_succeeds() {
     let metadata = format!("{id}/metadata");
     let put = (Method::PUT, &id, "token_budget");
     let patch = (Method::PATCH, &metadata, "n");
-    let delete = (Method::DELETE, &id, "ignored");
+    let delete = (Method::DELETE, &id, "_ignored");
     for (method, path, field) in [put, patch, delete] {
         let etag = client.get(&id).await.expect(200).header("etag").to_owned();
         let writes = (1..=20).map(|n| {

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use super::cluster_status::Cluster;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, JsonBody, NodeName};
+use crate::api::extract::{AcceptsJson, JsonBody, NodeName, VersionInBody};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::wire::query::Query;
@@ -127,6 +127,7 @@ pub(crate) fn undemote_doc() -> Operation {
 pub(crate) async fn remove_node(
     State(scope): State<Scope>,
     NodeName(name): NodeName,
+    _: VersionInBody,
 ) -> Result<StatusCode, ApiError> {
     control(&scope)?.remove(&name).await?;
     tracing::info!(event = "removed", name);

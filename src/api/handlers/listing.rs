@@ -16,7 +16,7 @@ use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::etag::ListingEtag;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, Wait};
-use crate::api::wire::{cursor, response};
+use crate::api::wire::{cursor, names, response};
 use crate::conversation::{QueueState, Status};
 use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions, Resume, SearchPage, SearchQuery};
 
@@ -39,7 +39,12 @@ pub(crate) async fn list(
     {
         return Err(ApiError::Forbidden("The token may filter only by the metadata keys that it sees"));
     }
-    if let Wait(Some(wait)) = Wait::from_query(&params)? {
+    let Wait(wait) = Wait::from_query(&params)?;
+    // A token lists only its own user's conversations, whatever its filters are.
+    if let Some(name) = names::unknown_parameter(uri.query()).filter(|_| !scope.principal.is_token()) {
+        return Err(unknown_filter(&name));
+    }
+    if let Some(wait) = wait {
         if search.is_some() || query.cursor.is_some() {
             return Err(ApiError::InvalidRequest("wait cannot be combined with q or cursor".into()));
         }
@@ -59,6 +64,17 @@ pub(crate) async fn list(
         .search(&SearchQuery { list: query, search, selection, metadata_keys, resume })
         .await?;
     respond_with_hits(&scope, order, page)
+}
+
+fn unknown_filter(name: &str) -> ApiError {
+    let key = match name {
+        "metadata" | "owned_by" | "ownedBy" => "KEY",
+        _ => name.strip_prefix("metadata_").unwrap_or(name),
+    };
+    ApiError::InvalidRequest(format!(
+        "A listing has no parameter {name:?}. To filter by metadata, write metadata.{key}=VALUE. Other \
+         parameters are prefix, status, queue, q, order, limit, cursor and wait"
+    ))
 }
 
 /// Narrows a query to the caller's prefix. Returns false if the query asks for IDs outside that prefix.

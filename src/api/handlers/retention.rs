@@ -6,7 +6,7 @@ use http::StatusCode;
 
 use super::conversations::settled;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Id, JsonBody};
+use crate::api::extract::{AcceptsJson, Id, JsonBody, VersionInBody};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
@@ -28,8 +28,9 @@ pub(crate) async fn cancel(
     State(scope): State<Scope>,
     Id(id): Id,
     conditions: Preconditions,
+    VersionInBody(expected): VersionInBody,
 ) -> Result<Response, ApiError> {
-    match conditions.propose(&scope, &id, request::Expected::default(), Action::Retain(None)).await? {
+    match conditions.propose(&scope, &id, expected, Action::Retain(None)).await? {
         Outcome::Settled { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
         other => Err(ApiError::unexpected(other)),
     }

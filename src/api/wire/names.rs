@@ -3,6 +3,13 @@
 //! A name in camelCase counts as its snake_case form, unless that is sent too. Any other unknown name is
 //! ignored, and listed in the `Fastpaca-Ignored` header of a successful response.
 //!
+//! An unknown name is rejected instead where ignoring it does harm:
+//! - In the query of a listing with a key, where a misspelt filter would list every user's conversations.
+//! - In a `DELETE`, which would erase more or less than was meant.
+//! - `owned_by` or a camelCase expiry in a body, because the caller relies on a check or an erasure.
+//!
+//! Even there, a field that is `null` is ignored, and so are the names of [`is_harmless`].
+//!
 //! The parsers record the names that they use in a task-local value, so no separate list of names has to be
 //! maintained.
 
@@ -73,14 +80,46 @@ impl Notes {
         self.ignored_fields.iter().for_each(|name| note_ignored(name));
     }
 
-    fn header(&self, query: &str) -> Option<HeaderValue> {
+    /// The names of the parameters that were not read so far.
+    fn unread<'q>(&self, query: &'q str) -> impl Iterator<Item = Cow<'q, str>> {
         let parameters = form_urlencoded::parse(query.as_bytes()).zip(0..u64::BITS);
         let unread =
             parameters.filter(|((name, _), bit)| self.read_parameters >> bit & 1 == 0 && name != TOKEN);
-        let names = unread.map(|((name, _), _)| name).chain(self.ignored_fields.iter().map(Cow::from));
+        unread.map(|((name, _), _)| name)
+    }
+
+    fn header(&self, query: &str) -> Option<HeaderValue> {
+        let names = self.unread(query).chain(self.ignored_fields.iter().map(Cow::from));
         let escaped = |name: Cow<'_, str>| utf8_percent_encode(beginning(&name), ESCAPED).to_string();
         let names: Vec<String> = names.take(LISTED_MAX).map(escaped).collect();
         if names.is_empty() { None } else { HeaderValue::try_from(names.join(", ")).ok() }
+    }
+}
+
+/// Returns a parameter that is unknown and not harmless. Call it once all known ones have been read.
+pub(crate) fn unknown_parameter(query: Option<&str>) -> Option<String> {
+    let first = |notes: &Notes| notes.unread(query?).find(|name| !is_harmless(name));
+    let unknown = NOTES.try_with(|notes| first(&notes.borrow())).ok()??;
+    Some(beginning(&unknown).to_owned())
+}
+
+/// Whether a name is a cache buster, or an option that a JavaScript caller has passed on by accident.
+pub(super) fn is_harmless(name: &str) -> bool {
+    name.starts_with('_') || ["signal", "onConnection"].contains(&name)
+}
+
+/// Why a field of a body must not be ignored. `None` if it may be.
+fn harm_of_ignoring(field: &str) -> Option<&'static str> {
+    match field {
+        "owned_by" | "ownedBy" => Some(
+            "the server checks no owner, so owned_by works only as an option of a package's handle. To \
+             store an owner, use metadata",
+        ),
+        "expiresAt" => Some("write expires_at instead of expiresAt, in a PUT or in create"),
+        "expiresInSeconds" => {
+            Some("write expires_in_seconds instead of expiresInSeconds, in a PUT or in create")
+        }
+        _ => None,
     }
 }
 
@@ -101,12 +140,12 @@ fn note_ignored(field: &str) {
     });
 }
 
-fn beginning(name: &str) -> &str {
+pub(super) fn beginning(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
-/// Whether `given` is the camelCase form of `name`. Never for an expiry: a client whose `expiresAt` has been
-/// ignored so far would begin to lose conversations.
+/// Whether `given` is the camelCase form of `name`. Never for an expiry: earlier releases have ignored
+/// `expiresAt`, so a client that sends it would begin to lose conversations.
 pub(super) fn is_camel_case_of(given: &str, name: &str) -> bool {
     let mut bytes = name.bytes();
     let camel_case = std::iter::from_fn(|| match bytes.next()? {
@@ -189,8 +228,11 @@ impl<'de, A: MapAccess<'de>> Fields<'de, A> {
                 }
                 Some(position) => self.camel_case.push((position, given, object.next_value()?)),
                 None => {
+                    let is_null = object.next_value::<Option<IgnoredAny>>()?.is_none();
+                    if let Some(harm) = harm_of_ignoring(&given).filter(|_| !is_null) {
+                        return Err(A::Error::custom(harm));
+                    }
                     note_ignored(&given);
-                    object.next_value::<IgnoredAny>()?;
                 }
             }
         }

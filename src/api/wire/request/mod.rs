@@ -7,6 +7,7 @@
 //!   duplicates are allowed, and the last one counts where the server looks.
 //! - `null` for an optional field means that it is absent. The exception is an expiry, for which it means
 //!   never.
+//! - Go and .NET write a time that nobody has set as the year 1. In settings, that counts as absent too.
 
 mod call;
 mod checkpoints;
@@ -37,7 +38,7 @@ pub(crate) use self::replies::{Begin, End, IF_REPLYING, QUEUE, chunk_too_large, 
 use self::replies::{if_replying, if_replying_or_queue};
 pub(crate) use self::sync::{Batch, SyncRequest, batches, check_history};
 pub(crate) use self::tree::{Switch, relation};
-use super::names::in_snake_case;
+use super::names::{beginning, in_snake_case, is_harmless};
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
@@ -306,7 +307,12 @@ impl Settings {
         // A ratio alongside the policy takes precedence over one inside it.
         let trigger_ratio = trigger_ratio.or_else(|| policy.as_ref().and_then(Policy::trigger_ratio));
         let expected = Expected::read(fields.if_version, fields.if_transcript)?;
-        let time = |raw, field| optional(raw, field, "a date in RFC 3339, or a Unix time", any_date_ms);
+        let time = |raw: Option<&RawValue>, field: &str| {
+            let at_ms =
+                optional(raw.filter(is_set), field, "a date in RFC 3339, or a Unix time", any_date_ms)?;
+            // The Unix epoch is the other common value of an unset time.
+            Ok::<_, ApiError>(at_ms.filter(|at_ms| *at_ms > 0))
+        };
         let put = Put {
             token_budget,
             trigger_ratio,
@@ -314,7 +320,7 @@ impl Settings {
             metadata,
             created_at_ms: time(fields.created_at, "created_at")?,
             updated_at_ms: time(fields.updated_at, "updated_at")?,
-            expiry: expiry(fields.expires_in_seconds, fields.expires_at)?,
+            expiry: expiry(fields.expires_in_seconds, fields.expires_at.filter(is_set))?,
         };
         let fork_of = fields.fork_of.map(ForkOf::read).transpose()?;
         if matches!(fork_of, Some(ForkOf::Log { .. })) && put != Put::default() {
@@ -384,6 +390,19 @@ impl From<Expected> for Guard {
     fn from(Expected { version, transcript }: Expected) -> Guard {
         Guard { version, transcript, ..Guard::default() }
     }
+}
+
+/// Rejects the body of a `DELETE` if it has a field other than those of [`Expected`].
+pub(crate) fn check_deletion(bytes: &[u8]) -> Result<(), ApiError> {
+    const KNOWN: [&str; 4] = ["if_version", "ifVersion", "if_transcript", "ifTranscript"];
+    let mut fields = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).unwrap_or_default();
+    fields
+        .retain(|name, value| !KNOWN.contains(&name.as_str()) && !is_harmless(name) && value.get() != "null");
+    let Some(name) = fields.keys().next().map(|name| beginning(name)) else { return Ok(()) };
+    Err(ApiError::InvalidRequest(format!(
+        "The body of a DELETE takes only if_version and if_transcript, not {name:?}. Other options go into \
+         the query, as in ?erase=true"
+    )))
 }
 
 /// The messages of a batch or a replacement.
@@ -550,6 +569,7 @@ fn expiry(seconds: Option<&RawValue>, at: Option<&RawValue>) -> Result<Option<Ne
             Err(ApiError::InvalidRequest(text.into()))
         }
         (Some(seconds), None) => Ok(Some(NewExpiry::After { after_ms: seconds * 1_000 })),
+        (None, Some(0)) => Err(must_be("expires_at", "after the Unix epoch, or null for never")),
         (None, Some(due_ms)) => Ok(Some(NewExpiry::At { due_ms })),
         (None, None) => Ok(seconds.or(at).map(|_| NewExpiry::Never)),
     }
@@ -584,6 +604,11 @@ fn positive(raw: &RawValue) -> Option<u64> {
 
 fn ratio(raw: &RawValue) -> Option<f64> {
     serde_json::from_str(raw.get()).ok().filter(|ratio| valid_trigger_ratio(*ratio))
+}
+
+/// False for the year 1, whose first moment is in the year 0 west of Greenwich.
+fn is_set(time: &&RawValue) -> bool {
+    !string(time).is_some_and(|time| time.starts_with("0001-") || time.starts_with("0000-12-31"))
 }
 
 fn date_ms(raw: &RawValue) -> Option<u64> {
