@@ -1,6 +1,11 @@
 //! Restores messages that a client sends back after reading them: links become files again, and metadata
 //! patches are undone. The messages then equal those in the log.
+//!
+//! A backend's key may read every user's files, and a user can type any path into a message. So a link to
+//! another conversation is followed only with its signature. Otherwise the conversation must have the file
+//! already, as a fork does.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -14,7 +19,7 @@ use super::transport::body::Received;
 use super::wire::file_links::LinkedFile;
 use super::wire::request::BATCH_MAX;
 use crate::conversation::ConversationId;
-use crate::formats::files::{find_file, replaced, slots};
+use crate::formats::files::{files_by_digest, find_file, replaced, slots};
 use crate::formats::json::{fields_of, get_field, integer, items};
 use crate::formats::redacted::is_redacted;
 use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
@@ -24,34 +29,69 @@ use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
 static FILE_LINK: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("/files"));
 static INSERTED_AT: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#""inserted_at""#));
 
+/// How many bytes of the newest messages are searched for the files of unsigned links, and how many at a
+/// time.
+const SEARCHED_BYTES_MAX: usize = 256 << 20;
+const PAGE_BYTES: u64 = 4 << 20;
+const UNSIGNED: &str =
+    "A link to another conversation's file needs its signature: send the link with its query";
+
 /// How the messages of a body with links will be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose<'a> {
+pub(super) enum Purpose {
     /// All of its messages are stored.
     Store,
-    /// A sync of this conversation. It may repeat messages that were redacted or erased since. Those are not
-    /// stored, so their links stay.
-    Sync(&'a ConversationId),
+    /// A sync. It may repeat messages that were redacted or erased since. Those are not stored, so their
+    /// links stay. The sync rejects a new message that still has a link.
+    Sync,
 }
 
-/// Replaces the links in a request's body by their files.
+/// Replaces the links in the body of a request to the conversation `id` by their files.
 pub(super) async fn with_files(
     scope: &Scope,
+    id: &ConversationId,
     body: Received,
-    purpose: Purpose<'_>,
+    purpose: Purpose,
 ) -> Result<Received, ApiError> {
     let Some(text) = text_with(&body, &FILE_LINK) else { return Ok(body) };
-    let links = slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at)));
+    // Boxed, so that this rarely needed future does not enlarge the future of every request.
+    let found = Box::pin(linked_files(scope, id, text, purpose)).await?;
+    changed(scope, &body, text, found)
+}
+
+/// Returns where each link is in `text`, with the JSON string that the link has replaced.
+async fn linked_files(
+    scope: &Scope,
+    id: &ConversationId,
+    text: &str,
+    purpose: Purpose,
+) -> Result<Vec<(Range<usize>, String)>, ApiError> {
+    let links =
+        Vec::from_iter(slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at))));
+    for (link, _) in &links {
+        scope.principal.check(Right::Read)?;
+        scope.principal.check_id(link.id.as_str())?;
+    }
+    let may_follow =
+        |link: &LinkedFile| link.id == *id || scope.app.access.has_issued(&link.path(), &link.query);
+    let unsigned = links.iter().filter(|(link, _)| !may_follow(link)).map(|(link, _)| link.digest).collect();
+    let own_seqs = find_own(scope, id, unsigned).await?;
     let (limit_bytes, setting) = match purpose {
         Purpose::Store => (scope.app.limits.batch_bytes, Some(BATCH_SETTING)),
-        Purpose::Sync(_) => (usize::try_from(scope.shards().window_bytes_max()).unwrap_or(usize::MAX), None),
+        Purpose::Sync => (usize::try_from(scope.shards().window_bytes_max()).unwrap_or(usize::MAX), None),
     };
     let mut found = Vec::new();
     let mut memory = Vec::new();
     let mut bytes = text.len();
-    for (link, at) in links.collect::<Vec<_>>() {
-        // Boxed, so that this rarely needed future does not enlarge the future of every request.
-        let Some(file) = Box::pin(linked(scope, &link, purpose)).await? else { continue };
+    for (mut link, at) in links {
+        if !may_follow(&link) {
+            match (own_seqs.get(&link.digest), purpose) {
+                (Some(&seq), _) => link = LinkedFile { id: id.clone(), seq, ..link },
+                (None, Purpose::Sync) => continue,
+                (None, Purpose::Store) => return Err(ApiError::Forbidden(UNSIGNED)),
+            }
+        }
+        let Some(file) = linked(scope, id, &link, purpose).await? else { continue };
         bytes += file.len();
         if bytes > limit_bytes {
             let what = "The request body, with the files that its links stand for,".into();
@@ -60,21 +100,52 @@ pub(super) async fn with_files(
         memory.push(scope.app.bodies.reserve(file.len())?);
         found.push((at, file));
     }
-    drop(memory);
-    changed(scope, &body, text, found)
+    Ok(found)
+}
+
+/// For each of these files that the conversation has, finds an event with it.
+async fn find_own(
+    scope: &Scope,
+    id: &ConversationId,
+    digests: BTreeSet<u128>,
+) -> Result<BTreeMap<u128, u64>, ApiError> {
+    let mut query =
+        EventsQuery { descending: true, limit: BATCH_MAX, limit_bytes: PAGE_BYTES, ..EventsQuery::default() };
+    let mut seqs = BTreeMap::new();
+    let mut bytes = 0;
+    while seqs.len() < digests.len() && bytes < SEARCHED_BYTES_MAX {
+        let Some(page) = scope.shards().events(id, query.clone(), ReadOptions::default()).await? else {
+            break;
+        };
+        for StoredEvent { seq, body, .. } in &page.events {
+            let files = files_by_digest(std::str::from_utf8(body).unwrap_or_default());
+            seqs.extend(
+                files.filter(|(digest, _)| digests.contains(digest)).map(|(digest, _)| (digest, *seq)),
+            );
+            bytes += body.len();
+        }
+        if !page.has_more {
+            break;
+        }
+        query.cursor = page.last_read();
+    }
+    Ok(seqs)
 }
 
 /// The JSON string that a link has replaced. `None` if the link is to stay.
-async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose<'_>) -> Result<Option<String>, ApiError> {
-    scope.principal.check(Right::Read)?;
-    scope.principal.check_id(link.id.as_str())?;
+async fn linked(
+    scope: &Scope,
+    id: &ConversationId,
+    link: &LinkedFile,
+    purpose: Purpose,
+) -> Result<Option<String>, ApiError> {
     let file_in = |body: Option<Bytes>| {
         let file = find_file(std::str::from_utf8(body.as_ref()?).ok()?, link.digest);
         file.map(|file| file.json.to_owned())
     };
     match (unredacted(scope, &link.id, link.seq).await?, purpose) {
         // A fork has its own copy of the file, under the same seq.
-        (None, Purpose::Sync(id)) => Ok(file_in(unredacted(scope, id, link.seq).await?)),
+        (None, Purpose::Sync) => Ok(file_in(unredacted(scope, id, link.seq).await?)),
         (body, _) => file_in(body).map(Some).ok_or_else(|| {
             ApiError::InvalidRequest(format!("a link names a file that event {} does not have", link.seq))
         }),

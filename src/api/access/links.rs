@@ -82,13 +82,17 @@ impl Access {
     /// Verifies a signed link, and returns the principal on whose behalf it reads. `None` if the query has no
     /// signature.
     pub(in crate::api) fn authenticate_link(&self, uri: &http::Uri) -> Option<Result<Principal, ApiError>> {
-        let link =
-            uri.query()?.split('&').find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('='))?;
-        Some(match self.verify_link(uri.path(), link) {
+        Some(match self.verify_link(uri.path(), signature_in(uri.query()?)?) {
             Some((_, until)) if now_ms() / 1_000 > until => Err(ApiError::TokenExpired),
             Some((principal, _)) => Ok(principal),
             None => Err(ApiError::Unauthorized),
         })
+    }
+
+    /// Whether somebody who may read the file has been given this link, which may have expired since. True
+    /// for any link if the node requires no key.
+    pub(in crate::api) fn has_issued(&self, path: &str, query: &str) -> bool {
+        self.is_open() || signature_in(query).is_some_and(|link| self.verify_link(path, link).is_some())
     }
 
     fn verify_link(&self, path: &str, link: &str) -> Option<(Principal, u64)> {
@@ -107,4 +111,8 @@ impl Access {
         };
         self.link_keys.iter().any(has_signed).then_some((principal, until))
     }
+}
+
+fn signature_in(query: &str) -> Option<&str> {
+    query.split('&').find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('='))
 }

@@ -86,7 +86,7 @@ pub(crate) async fn append(
     MessageBytes(one_bytes_max): MessageBytes,
     PacedBody(body): PacedBody,
 ) -> Result<Response, ApiError> {
-    let body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let body = returned::with_files(&scope, &id, body, Purpose::Store).await?;
     let mut body = returned::without_patches(&scope, &id, body).await?;
     let (messages, mut options) = parse(&scope, &body, one_bytes_max).await?;
     // The messages are copies. They take over the body's share of the memory limit.

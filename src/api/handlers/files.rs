@@ -15,6 +15,7 @@ use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::file_links::{ENCODED, parse_digest};
 use crate::api::wire::query::Query;
+use crate::api::wire::viewed::hides;
 use crate::formats::files::{File, find_file};
 use crate::formats::view::View;
 use crate::shards::ReadOptions;
@@ -53,6 +54,9 @@ pub(crate) async fn read(
     let permit = permit.map_err(|_| ApiError::Unavailable("too many files are being read".into()))?;
     let (event, _) = named(&scope, &id, name, ReadOptions::default(), false).await?;
     let view = scope.principal.view();
+    if hides(view, &event) {
+        return Err(ApiError::NoSuchFile);
+    }
     let respond = move || {
         let _permit = permit;
         let body = std::str::from_utf8(&event.body).ok()?;

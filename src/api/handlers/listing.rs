@@ -204,7 +204,11 @@ pub(crate) fn list_doc() -> Operation {
              `queue`). `created`: the most recently created first.",
         )
         .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
-        .query("status", Kind::OneOf(&["active", "tombstoned"]), "Only conversations with this status.")
+        .query(
+            "status",
+            Kind::OneOf(&["active", "tombstoned", "all"]),
+            "Only conversations with this status. The default is `all` for a key, and `active` for a token.",
+        )
         .query(
             "queue",
             Kind::OneOf(&["awaits_reply", "awaits_results", "due"]),
@@ -247,7 +251,10 @@ fn parse(
     is_search: bool,
 ) -> Result<(ListQuery, Option<Resume>), ApiError> {
     let consistency = ReadOptions::from_query(params)?.consistency;
-    let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
+    let only = |status: Status| (status.as_str(), Some(status));
+    let statuses = [only(Status::Active), only(Status::Tombstoned), ("all", None)];
+    // A user expects a deleted chat to be gone. A backend must find it, in order to erase it.
+    let default_status = scope.principal.is_token().then_some(Status::Active);
     let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated), ("created", ListOrder::Created)];
     let queue = params.choice("queue", &QueueState::ALL.map(|state| (state.as_str(), state)))?;
     // Only the order `updated` has an index of queues.
@@ -267,7 +274,7 @@ fn parse(
     let query = ListQuery {
         order,
         prefix: params.text("prefix")?.map(String::from),
-        status: params.choice("status", &statuses)?,
+        status: params.choice("status", &statuses)?.unwrap_or(default_status),
         queue,
         metadata: filters("metadata"),
         not_metadata: filters("not.metadata"),

@@ -41,7 +41,7 @@ pub(crate) async fn edit(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let body = returned::with_files(&scope, &id, body, Purpose::Store).await?;
     let body = returned::without_patches(&scope, &id, body).await?;
     let (old, at_version) = named(&scope, &id, name.clone(), ReadOptions::default(), false).await?;
     let name = match name {

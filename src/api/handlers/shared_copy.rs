@@ -12,6 +12,7 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::request::{self, Expected, Message, SharedVersion};
+use crate::api::wire::viewed::hides;
 use crate::conversation::{Action, ConversationId, Outcome, Put, Rejection, Write, Written};
 use crate::formats::approvals::{without_approvals, without_parts};
 use crate::formats::json::{get_field, items};
@@ -88,7 +89,7 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
     let mut bytes = 0;
     loop {
         let page = shards.events(&shared.id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
-        for event in &page.events {
+        for event in page.events.iter().filter(|event| !hides(shared.view, event)) {
             // Omit closed tool calls, because the copy lacks the history that keeps them from running again.
             let is_closed = |part| page.closed_calls.contains(&(event.seq, part));
             let Some(body) = str::from_utf8(&event.body).ok().and_then(|body| without_parts(body, is_closed))

@@ -39,7 +39,7 @@ pub(crate) async fn compact(
     Params(ForCopy(is_for_copy)): Params<ForCopy>,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
-    let body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let body = returned::with_files(&scope, &id, body, Purpose::Store).await?;
     let matched = conditions.expected_version(&scope, &id).await?;
     let compaction = parse(&scope, &body, one_bytes_max, conditions, matched).await?;
     // A copy of a log repeats its compactions as they were recorded.

@@ -94,7 +94,7 @@ pub(crate) async fn sync(
     conditions: Preconditions,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
-    let body = returned::with_files(&scope, body, Purpose::Sync(&id)).await?;
+    let body = returned::with_files(&scope, &id, body, Purpose::Sync).await?;
     let request = scope.app.body_parser.parse(&body, |bytes, _| Ok(SyncRequest::parse(bytes)?)).await?;
     let mut conditions = conditions.with_if_replying(request.if_replying)?;
     let if_version = conditions.take_version(request.expected)?;

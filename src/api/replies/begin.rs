@@ -169,7 +169,7 @@ async fn parse(
     body: Received,
     one_bytes_max: usize,
 ) -> Result<Begin, ApiError> {
-    let body = returned::with_files(scope, body, Purpose::Store).await?;
+    let body = returned::with_files(scope, id, body, Purpose::Store).await?;
     let body = returned::without_patches(scope, id, body).await?;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         let (mut begin, messages) = Begin::parse(bytes, one_bytes_max)?;

@@ -27,9 +27,11 @@ use crate::api::transport::response_budget::StreamMemory;
 use crate::api::transport::streaming::{event_stream, pings};
 use crate::api::wire::media_type;
 use crate::api::wire::query::Query;
+use crate::api::wire::viewed::hides;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::Format;
 use crate::formats::reply::{Attempts, ReplyFormat};
+use crate::formats::view::View;
 use crate::shards::{EventsQuery, ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 /// An SSE comment. No blank line follows, because OpenAI's SDK would read that as an event without data.
@@ -61,7 +63,7 @@ pub(crate) async fn open(
     let Some(reply) = reply.filter(|reply| !is_spent(reply)) else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
-    if !reply.has_chunks {
+    if !reply.has_chunks || is_hidden(&scope, &id, &reply).await? {
         return Err(ApiError::NoSuchReply);
     }
     let focus = lens.on(&reply);
@@ -110,6 +112,20 @@ pub(crate) fn open_doc() -> Operation {
         .streams(200, media_type::EVENT_STREAM, "Server-sent events in the framing of the reply's format.")
         .empty(204, "There is no current reply, or nothing follows `Last-Event-ID`.")
         .fails(&[400, 404])
+}
+
+/// Whether the reply has become a message that is hidden from the caller. Its chunks have the same text.
+async fn is_hidden(scope: &Scope, id: &ConversationId, reply: &ReplyInfo) -> Result<bool, ApiError> {
+    let view = scope.principal.view();
+    let seqs = reply.end.as_ref().filter(|_| view != View::All).map_or(&[][..], |end| &end.seqs);
+    let (Some(&first), Some(&last)) = (seqs.iter().min(), seqs.iter().max()) else { return Ok(false) };
+    let query = EventsQuery {
+        to_seq: Some(last),
+        limit: seqs.len(),
+        as_placeholders: true,
+        ..EventsQuery::only(first)
+    };
+    Ok(scope.events(id, query, ReadOptions::default()).await?.events.iter().any(|event| hides(view, event)))
 }
 
 /// The reply that `current` stands for.

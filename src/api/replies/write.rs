@@ -153,7 +153,7 @@ pub(crate) async fn end(
     conditions: Preconditions,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
-    let mut body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let mut body = returned::with_files(&scope, &id, body, Purpose::Store).await?;
     if let Some(changed) = ending.with_receipts(&body.bytes) {
         body = scope.app.bodies.keep(changed)?;
     }

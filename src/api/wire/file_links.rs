@@ -29,8 +29,7 @@ impl FileLinks {
     /// A stored message with links instead of its files.
     pub(crate) fn put_into<'a>(&self, seq: u64, body: &'a str) -> Cow<'a, str> {
         let link = |(digest, file): (u128, Slot<'_>)| {
-            let id = utf8_percent_encode(self.id.as_str(), ENCODED);
-            let path = format!("{CONVERSATIONS}{id}/events/{seq}/files/{digest:032x}");
+            let path = path_of(&self.id, seq, digest);
             let query = self.signer.as_ref().map(|signer| signer.query(&path)).unwrap_or_default();
             (file.at, format!(r#""{path}{query}""#))
         };
@@ -43,6 +42,8 @@ pub(crate) struct LinkedFile {
     pub id: ConversationId,
     pub seq: u64,
     pub digest: u128,
+    /// Has the signature, if there is one.
+    pub query: String,
 }
 
 impl LinkedFile {
@@ -50,13 +51,28 @@ impl LinkedFile {
     /// address.
     pub(crate) fn of(slot: &Slot<'_>) -> Option<LinkedFile> {
         let link = string(Some(slot.json).filter(|json| json.len() <= LINK_BYTES_MAX)?)?;
-        let (_, path) = link.split('?').next()?.rsplit_once(CONVERSATIONS)?;
+        let (path, query) = link.split_once('?').unwrap_or((&link, ""));
+        let (_, path) = path.rsplit_once(CONVERSATIONS)?;
         let [id, "events", seq, "files", digest] = path.split('/').collect::<Vec<_>>()[..] else {
             return None;
         };
         let id = ConversationId::parse(&percent_decode_str(id).decode_utf8().ok()?).ok()?;
-        Some(LinkedFile { id, seq: seq.parse().ok()?, digest: parse_digest(digest)? })
+        Some(LinkedFile {
+            id,
+            seq: seq.parse().ok()?,
+            digest: parse_digest(digest)?,
+            query: query.to_owned(),
+        })
     }
+
+    pub(crate) fn path(&self) -> String {
+        path_of(&self.id, self.seq, self.digest)
+    }
+}
+
+fn path_of(id: &ConversationId, seq: u64, digest: u128) -> String {
+    let id = utf8_percent_encode(id.as_str(), ENCODED);
+    format!("{CONVERSATIONS}{id}/events/{seq}/files/{digest:032x}")
 }
 
 pub(crate) fn parse_digest(text: &str) -> Option<u128> {

@@ -53,6 +53,9 @@ impl Viewer {
 
     /// `None` if the event is hidden.
     pub(crate) fn event<'a>(&self, event: &'a StoredEvent) -> Option<Viewed<'a>> {
+        if hides(self.view, event) {
+            return None;
+        }
         let body = if self.view == View::All && self.links.is_none() {
             Cow::Borrowed(&event.body[..])
         } else {
@@ -106,6 +109,11 @@ impl Viewed<'_> {
         });
         Cow::Owned(fields.collect::<Vec<_>>().join(&b","[..]))
     }
+}
+
+/// Whether a view hides an event whatever its content. A moderator or a guard may have removed it.
+pub(crate) fn hides(view: View, event: &StoredEvent) -> bool {
+    event.is_removed && view != View::All
 }
 
 /// An object with only these of its fields.

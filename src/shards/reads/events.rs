@@ -17,7 +17,9 @@ use crate::formats::redacted::placeholder_for_lost;
 use crate::formats::steps::without_records;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
-use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
+use crate::shards::{
+    ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent, StreamedVersion,
+};
 
 /// Maximum number of changes in one page of a stream.
 const CHANGES_PER_PAGE: usize = 256;
@@ -137,6 +139,7 @@ pub(super) fn plan(
         event.rewound = !is_shared && !current.contains(event.seq);
         event.patch.take_if(|_| !is_shared && query.with_part_tokens);
     }
+    mark_removed(c, id, context, events.iter_mut())?;
     if query.as_placeholders {
         let messages = c.messages(id, context, metas.iter().map(|meta| meta.seq))?;
         for (event, message) in events.iter_mut().zip(&messages) {
@@ -187,6 +190,22 @@ pub(super) fn plan(
     Ok(Some((page, metas.iter().map(|meta| meta.location).collect())))
 }
 
+/// Sets [`StoredEvent::is_removed`]. Only events outside the transcript need the tree for that.
+fn mark_removed<'e>(
+    c: &Conversation,
+    id: &ConversationId,
+    context: &dyn ApplyContext,
+    events: impl Iterator<Item = &'e mut StoredEvent>,
+) -> Result<(), HistoryError> {
+    let current = c.transcript_at(id, context, c.version())?;
+    let mut outside = events.filter(|event| !current.contains(event.seq)).peekable();
+    if outside.peek().is_some() {
+        let tree = c.tree(id, context)?;
+        outside.for_each(|event| event.is_removed = tree.is_removed(event.seq));
+    }
+    Ok(())
+}
+
 pub(super) fn without_body(c: &Conversation, relations: &Relations, meta: &EventRef) -> StoredEvent {
     let EventRef { seq, token_count, inserted_at_ms, .. } = *meta;
     let patch = c.patches().get(relations.original(seq)).cloned();
@@ -220,6 +239,13 @@ pub(super) async fn changes(
                 let relations = c.relations(bodies.id, history)?;
                 let items = items.into_iter().map(|item| item.map(|meta| without_body(c, relations, &meta)));
                 page.changes.extend(items);
+                let events = page.changes.iter_mut().filter_map(|change| match change {
+                    StreamedVersion::Event { event, .. } | StreamedVersion::Patched { event, .. } => {
+                        Some(event)
+                    }
+                    _ => None,
+                });
+                mark_removed(c, bodies.id, history, events)?;
             }
         }
         Ok::<_, HistoryError>((page, wanted))

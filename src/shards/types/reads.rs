@@ -235,6 +235,9 @@ pub struct StoredEvent {
     /// Whether the event was rewound. Never set in streams, which deliver the rewind itself.
     #[serde(default, rename = "taken_back", skip_serializing_if = "std::ops::Not::not")]
     pub rewound: bool,
+    /// Whether its message was removed from every branch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed: bool,
     /// The token counts of its parts, if the query asked for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub part_tokens: Vec<(u32, u32)>,

@@ -202,3 +202,40 @@ async fn a_link_in_a_history_stands_for_its_file_in_every_format() {
         assert!(backend.get(&format!("{copy}/window")).await.text.contains(&data), "{format}");
     }
 }
+
+#[tokio::test]
+async fn a_link_to_another_conversation_needs_its_signature_unless_the_file_is_there_already() {
+    let backend = client(secret("acme"));
+    let source = upload(&backend, &["image/png"]).await;
+    let signed = links(&backend, &source).await.remove(0);
+    let unsigned = signed.split_once('?').unwrap().0;
+    let mut other = links(&backend, &upload(&backend, &["image/gif"]).await).await;
+    let wrongly_signed = format!("{unsigned}?{}", other.remove(0).split_once('?').unwrap().1);
+    let message = |id: &str, url: &str| json!({"id": id, "role": "user", "parts": [{"type": "file", "mediaType": "image/png", "url": url}]});
+    let append = |event: Value| json!({"format": "ai-sdk", "event": event});
+    let [id, fork] = ["files", "fork"].map(|name| format!("acme%2F{}", fresh(name)));
+    let sync = async |messages: &[Value]| {
+        backend
+            .send(Method::POST, &format!("{id}/sync"), json!({"format": "ai-sdk", "messages": messages}))
+            .await
+    };
+    backend.create(&id).await;
+    for link in [unsigned, &wrongly_signed] {
+        assert!(
+            backend.post(&id, append(message("a", link))).await.fails(403, "forbidden").contains("signature")
+        );
+        assert!(sync(&[message("a", link)]).await.fails(400, "invalid_request").contains("signature"));
+    }
+    assert_eq!(backend.get(&id).await.json["last_seq"], 0);
+
+    let hello = json!({"id": "h", "role": "user", "parts": [{"type": "text", "text": "Hello"}]});
+    sync(&[hello.clone(), message("a", &signed)]).await.expect(201);
+    let synced = sync(&[hello, message("a", unsigned), message("b", unsigned)]).await.expect(201);
+    assert_eq!(synced.json["appended"], json!([3]));
+    backend.put(&fork, json!({"fork_of": {"id": source, "at_seq": 1}})).await.expect(201);
+    for id in [id, fork, in_path(&source)] {
+        backend.post(&id, append(message("c", unsigned))).await.expect(201);
+        let stored = backend.get(&format!("{id}/events/c")).await.text;
+        assert!(stored.contains(&STANDARD.encode("image/png")), "{stored}");
+    }
+}

@@ -5,6 +5,7 @@ mod chunks;
 mod keys;
 mod links;
 mod others;
+mod removed;
 mod replies;
 mod revocation;
 mod routes;

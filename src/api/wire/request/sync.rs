@@ -184,14 +184,15 @@ pub(crate) fn batches<'a>(
         if event.position.is_some() && message.body_bytes() > one_bytes_max {
             return Err(too_large(Location::Item("messages", position).to_string().into(), one_bytes_max));
         }
-        // Links were replaced by their files earlier, so any remaining link is to a redacted or erased file.
+        // Links were replaced by their files earlier, so any remaining link could not be followed.
         if event.copy_of.is_none()
             && event.json.contains("/files/")
             && slots(&event.json).iter().any(|slot| LinkedFile::of(slot).is_some())
         {
             let at = Location::Item("messages", position);
             return Err(ApiError::InvalidRequest(format!(
-                "{at} links to a file that was redacted or erased: send the file, or leave it out"
+                "{at} links to a file that was redacted or erased, or to another conversation's file \
+                 without its signature: send the file, or leave it out"
             )));
         }
         parts += message.parts.len();
