@@ -157,6 +157,11 @@ def retention_runs_only_on_request() -> None:
     [container] = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
     assert container["args"] == ["expire", "--after=90d", "--grace=7d", "--except-metadata=pinned=true"]
     assert {"name": "FASTPACA_URL", "value": "http://chat:4000"} in container["env"]
+    assert job["spec"]["concurrencyPolicy"] == "Replace"
+    for after, alerts in (("", False), ("90d", True)):
+        rules = render(retention={"after": after}, monitoring={"alerts": True})["PrometheusRule/chat"]
+        expressions = [rule["expr"] for group in rules["spec"]["groups"] for rule in group["rules"]]
+        assert any('cronjob="chat-expire"' in expression for expression in expressions) == alerts
 
 
 def values_take_effect() -> None:

@@ -13,19 +13,32 @@ use crate::config::spelling;
 /// Metadata to write.
 #[derive(Debug, Args)]
 pub(super) struct MetadataArgs {
-    /// A JSON object, or KEY=VALUE for a string. May be repeated. With `put`, it replaces all metadata.
+    /// A JSON object, or KEY=VALUE for a string. May be repeated. With `put`, an object replaces all
+    /// metadata, and KEY=VALUE keeps the other keys.
     #[arg(long, value_name = "JSON|KEY=VALUE", value_parser = object_or_pair)]
-    metadata: Vec<String>,
+    metadata: Vec<Metadata>,
+}
+
+/// The value of one `--metadata`.
+#[derive(Debug, Clone)]
+struct Metadata {
+    object: String,
+    is_pair: bool,
 }
 
 impl MetadataArgs {
+    /// Whether metadata was given, and only as KEY=VALUE.
+    pub(super) fn is_pairs(&self) -> bool {
+        !self.metadata.is_empty() && self.metadata.iter().all(|given| given.is_pair)
+    }
+
     /// The text of one JSON object. If a key is repeated, its last value wins.
     pub(super) fn object(&self) -> Option<String> {
         if self.metadata.len() <= 1 {
-            return self.metadata.first().cloned();
+            return self.metadata.first().map(|given| given.object.clone());
         }
         let fields = |object| serde_json::from_str::<BTreeMap<String, &RawValue>>(object).unwrap_or_default();
-        let merged: BTreeMap<_, _> = self.metadata.iter().map(String::as_str).flat_map(fields).collect();
+        let merged: BTreeMap<_, _> = self.metadata.iter().flat_map(|given| fields(&given.object)).collect();
         serde_json::to_string(&merged).ok()
     }
 }
@@ -35,12 +48,12 @@ pub(super) fn field(name: &str, value: Option<impl Serialize>) -> String {
     value.map(|value| format!(r#","{name}":{}"#, json!(value))).unwrap_or_default()
 }
 
-fn object_or_pair(given: &str) -> Result<String, String> {
+fn object_or_pair(given: &str) -> Result<Metadata, String> {
     if given.trim_start().starts_with(['{', '[']) {
-        return object(given);
+        return Ok(Metadata { object: object(given)?, is_pair: false });
     }
     let (key, value) = pair(given).map_err(|_| "it must be a JSON object or KEY=VALUE")?;
-    Ok(json!({key: value}).to_string())
+    Ok(Metadata { object: json!({key: value}).to_string(), is_pair: true })
 }
 
 /// Accepts the text of a JSON object and returns it unchanged.

@@ -9,6 +9,7 @@ use crate::client::ClientError;
 use crate::client::responses::{
     Conversation, Described, LeftOut, Message, SentRange, SentResponse, TextPart, WindowResponse, parse,
 };
+use crate::client::retention::Retention;
 use crate::formats::date::date;
 use crate::formats::json::{get_field, string};
 pub(super) use crate::text::{argument, on_one_line};
@@ -70,6 +71,11 @@ pub(super) fn details(described: &Described) -> String {
         at.or(after).unwrap_or_default(),
         on_one_line(get_field(text, "metadata").unwrap_or("{}")),
     )
+}
+
+/// Describes a retention period, as a further line of [`details`].
+pub(super) fn retention(Retention { seconds, expires_at, .. }: &Retention) -> String {
+    format!("    retention period of {seconds} s, to be erased {}\n", on_one_line(expires_at))
 }
 
 /// Formats conversations as a table. Only people get a header, so that programs need not skip it.

@@ -9,6 +9,7 @@ mod node_url;
 pub(crate) mod quorum;
 pub(crate) mod rescue;
 pub(crate) mod responses;
+pub(crate) mod retention;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -117,6 +118,7 @@ pub(crate) struct Client {
     node: NodeUrl,
     tls: Option<Dialler>,
     key: Option<String>,
+    only_creates: bool,
     response_max: Duration,
     idle: Mutex<Vec<Sender>>,
     /// Whether the node has responded before. If it has, it is worth retrying.
@@ -161,6 +163,7 @@ impl Client {
             node,
             tls,
             key,
+            only_creates: false,
             response_max,
             idle,
             was_reached,
@@ -177,6 +180,7 @@ impl Client {
             node: node.ok_or_else(|| ClientError::Url(address.to_owned()))?,
             tls: self.tls.clone(),
             key: self.key.clone(),
+            only_creates: self.only_creates,
             response_max: self.response_max,
             idle: Mutex::default(),
             was_reached: AtomicBool::new(false),
@@ -199,6 +203,12 @@ impl Client {
     /// Limits the wait for a response.
     pub(crate) fn within(mut self, response_max: Duration) -> Client {
         self.response_max = response_max;
+        self
+    }
+
+    /// Makes every write fail with `412` if its conversation exists.
+    pub(crate) fn only_creating(mut self) -> Client {
+        self.only_creates = true;
         self
     }
 
@@ -380,7 +390,10 @@ impl Client {
 
     fn request(&self, method: Method, path: &str) -> http::request::Builder {
         let uri = format!("{}{path}", self.node.path);
-        let request = Request::builder().method(method).uri(uri).header(header::HOST, self.name());
+        let mut request = Request::builder().method(method).uri(uri).header(header::HOST, self.name());
+        if self.only_creates {
+            request = request.header(header::IF_NONE_MATCH, "*");
+        }
         match &self.key {
             Some(key) => request.header(header::AUTHORIZATION, format!("Bearer {key}")),
             None => request,

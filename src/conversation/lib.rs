@@ -106,7 +106,7 @@ pub use record::state::{
     Conversation, Counted, MAX_METADATA_BYTES, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES,
     MAX_SUMMARY_PARTS, PROGRESS_BYTES, unarchived,
 };
-pub use record::times::{Expiry, NewExpiry, Retention};
+pub use record::times::{Expiry, NewExpiry, Retention, RetentionKeys};
 pub use record::transcript::Transcript;
 pub use record::tree::Tree;
 pub use replies::chunks::{ChunkWrite, Chunks, MAX_CHUNK_WRITES};

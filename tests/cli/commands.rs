@@ -527,3 +527,22 @@ fn versions_are_listed_switched_and_searched() {
     assert!(run(&["list", "--search", "forum"]).ends_with("  The Forum.\n"));
     assert_eq!(run(&["events", "trip", "--search", "pantheon"]), "");
 }
+
+#[test]
+fn put_merges_pairs_of_metadata_and_replaces_by_an_object() {
+    let dir = test_dir();
+    let server = small_node(&dir).start().unwrap();
+    let put =
+        |options: &str| asking(&server, &Vec::from_iter("put a --json".split(' ').chain(options.split(' '))));
+    let created = json_of(&succeeds(&mut put("--metadata user=ada")));
+    assert_eq!((&created["version"], &created["metadata"]), (&json!(0), &json!({"user": "ada"})));
+    let merged = json_of(&succeeds(&mut put("--metadata title=Trip --token-budget 900")));
+    assert_eq!(
+        (&merged["token_budget"], &merged["metadata"]),
+        (&json!(900), &json!({"user": "ada", "title": "Trip"}))
+    );
+    fails(&mut put("--metadata title=Late --if-version 0"), 1);
+    let merged = json_of(&succeeds(&mut put("--metadata title=Rome --token-budget 800 --if-version 2")));
+    assert_eq!(merged["metadata"], json!({"user": "ada", "title": "Rome"}));
+    assert_eq!(json_of(&succeeds(&mut put(r#"--metadata {"n":1}"#)))["metadata"], json!({"n": 1}));
+}

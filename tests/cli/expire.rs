@@ -7,7 +7,7 @@ use support::clock::Clock;
 use support::process::Process;
 use support::{small_node, test_dir, until};
 
-use crate::run::{asking, command, succeeds, text};
+use crate::run::{asking, command, fails, succeeds, text};
 
 const DAY: i64 = 86_400;
 const LONG_AGO: &str = "2020-01-01T00:00:00Z";
@@ -65,10 +65,8 @@ async fn only_idle_conversations_expire_and_only_after_the_grace() {
         .await
         .unwrap()
         .expect(200);
-    assert!(
-        expire(&server, POLICY)
-            .starts_with("set the retention period of 0 conversations\ncancelled the period of 1 ")
-    );
+    assert!(!retained(&client).await.contains(&"pinned".to_owned()), "the pin has cancelled it");
+    assert!(expire(&server, POLICY).starts_with("set the retention period of 0 conversations\n3 of 7 "));
 
     server.kill();
     clock.shift(6 * DAY);
@@ -105,7 +103,7 @@ async fn a_run_keeps_the_order_and_the_versions_and_can_be_cancelled() {
 
     let report = expire(&server, "--after 90d --prefix a- --dry-run");
     assert!(
-        report.starts_with("would set the retention period of 2 conversations\nat most 1 of 4 "),
+        report.starts_with("would set the retention period of 2 conversations\nat most 1 of 3 "),
         "{report}"
     );
     assert_eq!(rows(&client, "updated").await, before);
@@ -125,6 +123,99 @@ async fn a_run_keeps_the_order_and_the_versions_and_can_be_cancelled() {
     assert_eq!(rows(&client, "updated").await[1..], before);
 }
 
+#[tokio::test]
+async fn a_conversation_that_stops_matching_loses_its_period() {
+    let dir = test_dir();
+    let server = small_node(&dir).start().unwrap();
+    let client = Client::of(&server);
+    for (id, metadata) in [
+        ("starred", json!({"plan": "free", "tags": ["old", "Starred"]})),
+        ("pinned", json!({"plan": "free", "pinned": true})),
+        ("read", json!({"plan": "free"})),
+        ("upgraded", json!({"plan": "free"})),
+    ] {
+        client.put(&path(id), &json!({"metadata": metadata})).await.expect(201);
+    }
+    expire(&server, "--after 90d");
+    let due = async || rows(&client, "id").await[1]["retention"]["expires_at"].take();
+    let first_due = due().await;
+
+    let exceptions =
+        "--except-metadata pinned=True --except-metadata tags=starred --except-metadata pined=true";
+    let report = expire(&server, &format!("--after 90d --grace 100d --metadata plan=free {exceptions}"));
+    assert!(
+        report.starts_with("set the retention period of 0 conversations\ncancelled the period of 2 "),
+        "{report}"
+    );
+    for line in ["pinned=True protects 1 conversation\n", "pined=true protects 0 conversations\n"] {
+        assert!(report.contains(line), "{report}");
+    }
+    assert_eq!(due().await, first_due, "further keys keep the date");
+    for (id, patch) in [("upgraded", json!({"plan": "pro"})), ("read", json!({"read_seq": 1}))] {
+        let patched =
+            client.request(Method::PATCH, &path(&format!("{id}/metadata?touch=false")), Some(&patch)).await;
+        patched.unwrap().expect(200);
+    }
+    assert_eq!(retained(&client).await, ["read"]);
+
+    let shows_period =
+        |id| succeeds(&mut asking(&server, &["get", id])).contains("retention period of 7776000 s");
+    client.create("rea").await;
+    assert_eq!(["read", "rea", "upgraded"].map(shows_period), [true, false, false]);
+    let keep = |more: &[&str]| asking(&server, &[&["put", "read", "--expires-in", "never"], more].concat());
+    assert!(fails(&mut keep(&[]), 1).contains("--except-metadata"));
+    succeeds(&mut keep(&["--metadata", "pinned=true"]));
+}
+
+#[tokio::test]
+async fn a_run_does_not_make_an_upgrade_final() {
+    let dir = test_dir();
+    let node = small_node(&dir);
+    let previous = fastpaca::peer::PROTOCOLS.0;
+    node.clone()
+        .with_env("TEST_FASTPACA_PROTOCOLS", format!("{previous}-{previous}"))
+        .start()
+        .unwrap()
+        .stop();
+    let server = node.start().unwrap();
+    let client = Client::of(&server);
+    client.create("chat").await;
+    let keys_after_a_run = async || {
+        expire(&server, "--after 90d --except-metadata pinned=true");
+        rows(&client, "id").await[0]["retention"]["keys"].take()
+    };
+    assert_eq!(keys_after_a_run().await, json!([]));
+    succeeds(&mut asking(&server, &["cluster", "hold-upgrade"]));
+    succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
+    until("the period has its keys", async || keys_after_a_run().await == json!(["pinned"])).await;
+}
+
+#[tokio::test]
+async fn after_a_long_stop_overdue_conversations_get_a_week() {
+    let dir = test_dir();
+    let Some((clock, node)) = Clock::of(small_node(&dir), dir.path()) else { return };
+    let mut server = node.start().unwrap();
+    let client = Client::of(&server);
+    create_idle(&client, &["retained"]).await;
+    expire(&server, "--after 90d");
+    for (id, seconds) in [("brief", 3_600), ("sliding", 7 * DAY), ("used", 7 * DAY)] {
+        client.put(&path(id), &json!({"expires_in_seconds": seconds})).await.expect(201);
+    }
+    for day in [9, 12] {
+        server.kill();
+        clock.shift(day * DAY);
+        server = node.start().unwrap();
+        let is_counted = |line: &Value| line["event"] == "expiries_held" && line["conversations"] == 3;
+        until("the count is logged", async || server.log_records().iter().any(is_counted)).await;
+    }
+    let client = Client::of(&server);
+    until("the brief one expires", async || client.get(&path("brief")).await.status == 404).await;
+    assert_eq!(ids(&client, |_| true).await, ["retained", "sliding", "used"]);
+    client.post(&path("used/events"), &json!({"event": message("Still here")})).await.expect(201);
+    clock.shift(17 * DAY);
+    until("the week of the first start ends", async || ids(&client, |_| true).await == ["used"]).await;
+}
+
 #[test]
 fn a_period_needs_a_unit_and_is_at_least_a_day() {
     for (options, reason) in [
@@ -132,7 +223,12 @@ fn a_period_needs_a_unit_and_is_at_least_a_day() {
         ("--after 7776000", "have a unit"),
         ("--after 12h", "at least a day"),
         ("--after 90d --grace 1h", "at least a day"),
-        ("--after 6m", "minutes or months"),
+        ("--after 6m", "months and years in days"),
+        ("--after 1y", "365d"),
+        ("--after 40000d --dry-run", "at most 36500d"),
+        ("--after 90d --prefix=", "--prefix is empty"),
+        ("--after 90d --except-metadata pinned=true,starred=true", "repeat the option"),
+        ("--after 90d --metadata plan=free,team=a", "repeat the option"),
     ] {
         let output = command(&["expire"]).args(options.split(' ')).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{options}");

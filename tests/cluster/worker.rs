@@ -283,8 +283,9 @@ impl Worker {
     async fn retain(&mut self, conversation: usize) {
         let path = format!("/v1/conversations/{}/retention", self.run.ids[conversation]);
         let days = 1 + self.rng.below(3);
-        self.served(Method::PUT, &path, Some(&json!({"seconds": days * 86_400, "grace_seconds": 86_400})))
-            .await;
+        let keys = [format!("key-{}", self.rng.below(3))];
+        let period = json!({"seconds": days * 86_400, "grace_seconds": 86_400, "keys": keys});
+        self.served(Method::PUT, &path, Some(&period)).await;
     }
 
     /// The body of a successful response of any node. There is no second attempt.

@@ -331,8 +331,11 @@ pub(crate) fn listing<'a>(
         if let Some(state) = description.queue {
             json.raw(r#","queue":"#).string(state.as_str());
         }
-        if let Some(retention) = description.retention.filter(|_| caller.visible_metadata().is_none()) {
+        if let Some(retention) =
+            description.retention.as_ref().filter(|_| caller.visible_metadata().is_none())
+        {
             json.raw(r#","retention":{"seconds":"#).number(retention.after_ms / 1_000);
+            json.raw(r#","keys":"#).raw(serde_json::json!(retention.keys).to_string());
             json.raw(r#","expires_at":"#).time(retention.due_ms).raw("}");
         }
         json.raw(r#","replying":"#).bool(description.is_replying);

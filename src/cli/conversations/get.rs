@@ -5,8 +5,9 @@ use clap::Args;
 use http::Method;
 
 use crate::cli::client::NodeArgs;
-use crate::cli::{Failed, show};
+use crate::cli::{Failed, remark, show};
 use crate::client::path_of;
+use crate::client::retention::Retention;
 use crate::config::Config;
 
 #[derive(Debug, Args)]
@@ -22,7 +23,16 @@ pub(crate) struct GetArgs {
 
 pub(crate) async fn run(args: &GetArgs, config: &Config) -> Result<String, Failed> {
     let path = path_of(&args.id);
-    let response = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
+    let client = args.node.client(config)?;
+    let response = client.patiently(Method::GET, &path, Bytes::new()).await;
     let response = response.map_err(|error| error.about(&args.id))?;
-    Ok(show::response(&response, &path, args.json, |described| show::details(&described))?)
+    let mut shown = show::response(&response, &path, args.json, |described| show::details(&described))?;
+    if !args.json {
+        // This needs all groups, but a conversation must be shown while another one's group is down.
+        match Retention::of(&client, &args.id, "local").await {
+            Ok(retention) => shown.extend(retention.as_ref().map(show::retention)),
+            Err(error) => remark(&format!("it is unknown whether it has a retention period: {error}")),
+        }
+    }
+    Ok(shown)
 }

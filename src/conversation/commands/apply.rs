@@ -221,7 +221,7 @@ impl Applying<'_> {
             Action::TakeQueued(take) => self.change_existing(conversation)?.take_queued(take),
             Action::Withdraw { number } => self.change_existing(conversation)?.withdraw(*number),
             Action::Overflow { max_tokens } => self.change_existing(conversation)?.overflow(*max_tokens),
-            Action::Retain(period) => Ok(self.change_existing(conversation)?.retain(*period)),
+            Action::Retain(period) => Ok(self.change_existing(conversation)?.retain(period.as_ref())),
         }
     }
 
@@ -316,7 +316,8 @@ impl ChangeTo<'_> {
         let expiry = self.conversation.generation.expiry;
         let Effects { changed, full_changes, .. } = self.patch(patch)?;
         self.conversation.updated_at_ms = updated_at_ms;
-        self.conversation.generation.expiry = expiry;
+        // The patch may have cancelled a retention period.
+        self.conversation.generation.expiry = self.conversation.generation.expiry.and(expiry);
         Ok(self.settled(changed, full_changes))
     }
 
@@ -331,7 +332,7 @@ impl ChangeTo<'_> {
             self.conversation.settings = settings;
         }
         if let Some(metadata) = metadata {
-            self.conversation.metadata = metadata;
+            self.conversation.replace_metadata(metadata);
         }
         let full_changes = kind.map(|kind| self.record(kind)).unwrap_or_default();
         self.settled(changed, full_changes)

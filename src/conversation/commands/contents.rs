@@ -272,6 +272,7 @@ impl Action {
     pub fn required_protocol(&self) -> u16 {
         match self {
             Action::StopTurn => PROTOCOL_21,
+            Action::Retain(Some(period)) if !period.keys.is_empty() => PROTOCOL_21,
             Action::BeginReply(begin) if begin.write.is_some() => PROTOCOL_21,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.

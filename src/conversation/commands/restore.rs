@@ -106,7 +106,7 @@ fn restored(
         conversation.updated_at_ms = end.updated_at_ms;
         conversation.changed_index = index;
         conversation.generation.expiry = restore.expiry;
-        conversation.generation.expires_by_retention = false;
+        conversation.generation.retention = None;
         if Patches::bytes(restore.patches.0.values()) > MAX_PATCHES_BYTES {
             return Err(invalid("more patched metadata is restored than a conversation may have").into());
         }

@@ -1,53 +1,73 @@
 //! An operator's retention period: a sliding expiry for a conversation that has none of its own.
 //!
-//! It differs from an application's expiry in three ways, so that a mistake destroys as little as possible:
+//! It differs from an application's expiry in four ways, so that a mistake destroys as little as possible:
 //! - A conversation does not expire within the grace, however long ago its last change was.
+//! - It ends when the metadata by which the operator has selected the conversation changes, as when a user
+//!   pins a chat. The operator's next run decides again.
 //! - Setting it makes no version and keeps `updated_at`, so lists keep their order.
 //! - It stays in this cluster's record. Forks, exports, backups and the archive omit it, so that a copy is
 //!   never overdue when it is made. The operator's next run gives the copy a new grace.
 
 use super::apply::{ChangeTo, Effects};
 use crate::codec::{CodecError, Reader, Writer};
-use crate::record::times::Expiry;
+use crate::record::times::{Expiry, RetentionKeys};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RetentionPeriod {
     /// The conversation expires this long after its last write.
     pub after_ms: u64,
     /// The conversation does not expire until at least this long after the command.
     pub grace_ms: u64,
+    /// A period with keys needs peer protocol 21.
+    pub keys: RetentionKeys,
 }
 
 impl ChangeTo<'_> {
-    /// Sets or cancels the retention period. Changes nothing if the conversation has this period already, or
-    /// an expiry of its own. Deleted conversations accept it too, since they still have their messages.
-    pub(super) fn retain(&mut self, period: Option<RetentionPeriod>) -> Effects {
+    /// Sets or cancels the retention period. A conversation that has this period already keeps its date, and
+    /// only gains the keys. Changes nothing if the conversation has an expiry of its own. Deleted
+    /// conversations accept a period too, since they still have their messages.
+    pub(super) fn retain(&mut self, period: Option<&RetentionPeriod>) -> Effects {
         let current = &mut *self.conversation;
-        let has_period = current.retention().map(|it| it.after_ms) == period.map(|it| it.after_ms);
-        if has_period || current.expiry().is_some() {
+        if current.expiry().is_some() {
             return self.settled(false, Vec::new());
         }
-        let now_ms = self.entry.command.expiry_base_ms(self.at_ms);
-        // A graph's checkpoints leave `updated_at` alone, so the time of their last write is unknown.
-        let written_ms = if current.checkpoints.is_some() { now_ms } else { current.updated_at_ms };
-        current.generation.expiry = period.map(|RetentionPeriod { after_ms, grace_ms }| Expiry {
-            due_ms: written_ms.saturating_add(after_ms).max(now_ms.saturating_add(grace_ms)),
-            after_ms: Some(after_ms),
-        });
-        current.generation.expires_by_retention = period.is_some();
+        let mut keys = period.map(|it| it.keys.clone());
+        if current.expires_after_ms() == period.map(|it| it.after_ms) {
+            keys = keys.zip(current.generation.retention.as_ref()).map(|(new, old)| new.with(old));
+            if keys == current.generation.retention {
+                return self.settled(false, Vec::new());
+            }
+        } else {
+            let now_ms = self.entry.command.expiry_base_ms(self.at_ms);
+            // A graph's checkpoints leave `updated_at` alone, so the time of their last write is unknown.
+            let written_ms = if current.checkpoints.is_some() { now_ms } else { current.updated_at_ms };
+            current.generation.expiry = period.map(|&RetentionPeriod { after_ms, grace_ms, .. }| Expiry {
+                due_ms: written_ms.saturating_add(after_ms).max(now_ms.saturating_add(grace_ms)),
+                after_ms: Some(after_ms),
+            });
+        }
+        current.generation.retention = keys;
         current.changed_index = self.entry.index;
         self.settled(true, Vec::new())
     }
 }
 
 impl RetentionPeriod {
+    /// Writes the keys only if there are any. The command's tag says whether they follow.
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.after_ms);
         out.varint(self.grace_ms);
+        if !self.keys.is_empty() {
+            self.keys.write_to(out);
+        }
     }
 
-    pub(crate) fn read_from(input: &mut Reader) -> Result<RetentionPeriod, CodecError> {
-        Ok(RetentionPeriod { after_ms: input.varint()?, grace_ms: input.varint()? })
+    pub(crate) fn read_from(input: &mut Reader, has_keys: bool) -> Result<RetentionPeriod, CodecError> {
+        Ok(RetentionPeriod {
+            after_ms: input.varint()?,
+            grace_ms: input.varint()?,
+            keys: if has_keys { RetentionKeys::read_from(input)? } else { RetentionKeys::default() },
+        })
     }
 }
 
@@ -58,7 +78,12 @@ mod tests {
     use crate::{Action, CheckpointEntry, NewExpiry, Put, WriteCheckpoints};
 
     fn retain(after_ms: u64) -> Action {
-        Action::Retain(Some(RetentionPeriod { after_ms, grace_ms: 7 }))
+        retain_by(after_ms, &[])
+    }
+
+    fn retain_by(after_ms: u64, keys: &[&str]) -> Action {
+        let keys = RetentionKeys::new(keys.iter().map(|key| key.to_string()).collect()).unwrap();
+        Action::Retain(Some(RetentionPeriod { after_ms, grace_ms: 7, keys }))
     }
 
     fn own(expiry: NewExpiry) -> Action {
@@ -124,6 +149,48 @@ mod tests {
             real.apply(action);
             assert_eq!(real.current().expiry(), Some(Expiry { due_ms: now_ms + 90, after_ms: Some(90) }));
         }
+    }
+
+    #[test]
+    fn a_changed_value_of_one_of_its_keys_cancels_the_period() {
+        assert_eq!(retain_by(90, &["plan"]).required_protocol(), crate::PROTOCOL_21);
+        let changes: [fn(&'static str) -> Action; 4] = [
+            |json| Action::Put(Put { metadata: Some(json.into()), ..Put::default() }),
+            |json| Action::PatchMetadata { patch: json.into() },
+            |json| Action::PatchUntouched { patch: json.into() },
+            |json| {
+                Action::Write(Box::new(crate::Write { metadata: Some(json.into()), ..Default::default() }))
+            },
+        ];
+        for change in changes {
+            for (json, cancels) in [
+                (r#"{"plan": "free", "title": "Rome"}"#, false),
+                (r#"{"plan": "pro"}"#, true),
+                (r#"{"plan": null}"#, true),
+                (r#"{"plan": "free", "pinned": true}"#, true),
+            ] {
+                let (mut real, _) = idle_for(0);
+                real.apply(change(r#"{"plan": "free"}"#));
+                real.apply(retain_by(90, &["plan", "pinned"]));
+                real.apply(change(json));
+                assert_eq!(real.current().due_ms().is_none(), cancels, "{:?}", change(json));
+                assert_eq!(real.current().expiry(), None, "it must not become the application's");
+            }
+        }
+    }
+
+    #[test]
+    fn further_keys_keep_the_date_and_another_period_replaces_them() {
+        let (mut real, now_ms) = idle_for(1_000);
+        real.apply(retain(90));
+        real.now_ms += 3;
+        for keys in [&["plan"][..], &["pinned"], &[]] {
+            real.apply(retain_by(90, keys));
+        }
+        let retention = real.current().retention().unwrap();
+        assert_eq!((retention.due_ms, retention.keys), (now_ms + 7, vec!["pinned".into(), "plan".into()]));
+        real.apply(retain_by(30, &["team"]));
+        assert_eq!(real.current().retention().unwrap().keys, ["team"]);
     }
 
     #[test]

@@ -184,7 +184,7 @@ impl ChangeTo<'_> {
 
     fn set_metadata(&mut self, metadata: Option<Bytes>) -> Vec<ChangeRun> {
         let Some(metadata) = metadata else { return Vec::new() };
-        self.conversation.metadata = metadata;
+        self.conversation.replace_metadata(metadata);
         self.record(ChangeKind::Metadata)
     }
 

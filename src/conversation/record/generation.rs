@@ -8,7 +8,7 @@
 use super::origin::Origin;
 use super::pins::{ForkPin, MAX_PINS};
 use super::runs::MAX_COUNT;
-use super::times::Expiry;
+use super::times::{Expiry, RetentionKeys};
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 
@@ -16,6 +16,8 @@ const NO_EXPIRY: u8 = 0;
 const OWN_EXPIRY: u8 = 1;
 /// The expiry is an operator's retention period. Added in peer protocol 20.
 const RETENTION_PERIOD: u8 = 2;
+/// A retention period, followed by its keys. Added in peer protocol 21.
+const RETENTION_PERIOD_WITH_KEYS: u8 = 3;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Generation {
@@ -23,8 +25,8 @@ pub(crate) struct Generation {
     /// generations.
     pub(crate) first_version: u64,
     pub(crate) expiry: Option<Expiry>,
-    /// Whether `expiry` is an operator's retention period, and not the application's own.
-    pub(crate) expires_by_retention: bool,
+    /// Set if `expiry` is an operator's retention period, and not the application's own.
+    pub(crate) retention: Option<RetentionKeys>,
     /// The forks that still copy from this conversation, in order. At most [`MAX_PINS`].
     pub(crate) pins: Vec<ForkPin>,
     /// The number of the first pin whose fork is not known by its id, or 0. Forks identify this generation by
@@ -43,10 +45,15 @@ impl Generation {
     /// formats lack it.
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.first_version);
-        match &self.expiry {
-            None => out.u8(NO_EXPIRY),
-            Some(expiry) => {
-                out.u8(if self.expires_by_retention { RETENTION_PERIOD } else { OWN_EXPIRY });
+        match (&self.expiry, &self.retention) {
+            (None, _) => out.u8(NO_EXPIRY),
+            (Some(expiry), Some(keys)) if !keys.is_empty() => {
+                out.u8(RETENTION_PERIOD_WITH_KEYS);
+                expiry.write_to(out);
+                keys.write_to(out);
+            }
+            (Some(expiry), retention) => {
+                out.u8(if retention.is_some() { RETENTION_PERIOD } else { OWN_EXPIRY });
                 expiry.write_to(out);
             }
         }
@@ -59,10 +66,13 @@ impl Generation {
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Generation, CodecError> {
         let first_version = Generation::read_first_version(input)?;
-        let (expiry, expires_by_retention) = match input.u8()? {
-            NO_EXPIRY => (None, false),
-            OWN_EXPIRY => (Some(Expiry::read_from(input)?), false),
-            RETENTION_PERIOD => (Some(Expiry::read_from(input)?), true),
+        let (expiry, retention) = match input.u8()? {
+            NO_EXPIRY => (None, None),
+            OWN_EXPIRY => (Some(Expiry::read_from(input)?), None),
+            RETENTION_PERIOD => (Some(Expiry::read_from(input)?), Some(RetentionKeys::default())),
+            RETENTION_PERIOD_WITH_KEYS => {
+                (Some(Expiry::read_from(input)?), Some(RetentionKeys::read_from(input)?))
+            }
             other => return Err(CodecError::UnknownOrdinal { what: "expiry", value: other.into() }),
         };
         let count = input.count()?;
@@ -79,7 +89,7 @@ impl Generation {
         Ok(Generation {
             first_version,
             expiry,
-            expires_by_retention,
+            retention,
             pins,
             first_pin: 0,
             origin,
@@ -98,7 +108,8 @@ impl Generation {
     pub(crate) fn heap_bytes(&self) -> usize {
         let origin = self.origin.as_ref().map_or(0, |origin| origin.heap_bytes());
         let forks: usize = self.pins.iter().map(|pin| pin.fork.heap_bytes()).sum();
-        self.pins.capacity() * size_of::<ForkPin>() + forks + origin
+        let keys = self.retention.as_ref().map_or(0, RetentionKeys::heap_bytes);
+        self.pins.capacity() * size_of::<ForkPin>() + forks + origin + keys
     }
 }
 

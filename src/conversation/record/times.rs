@@ -8,10 +8,14 @@
 //! restored from it must not expire too early. Later writes may move the expiry without an extra version.
 //! This module erases nothing: see `overdue`.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::metadata::field_texts;
 use crate::Conversation;
-use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
+use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 
 /// When a conversation expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,11 +26,18 @@ pub struct Expiry {
 }
 
 /// The state of an operator's [retention period](crate::RetentionPeriod).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Retention {
     pub after_ms: u64,
     pub due_ms: u64,
+    /// See [`RetentionKeys`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
 }
+
+/// The metadata keys that a retention period depends on, in order. A changed value of one cancels the period.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RetentionKeys(Box<[String]>);
 
 /// The expiry that a client requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,13 +53,29 @@ pub enum NewExpiry {
 impl Conversation {
     /// The expiry that the application has set.
     pub fn expiry(&self) -> Option<Expiry> {
-        self.generation.expiry.filter(|_| !self.generation.expires_by_retention)
+        self.generation.expiry.filter(|_| self.generation.retention.is_none())
     }
 
     pub(crate) fn retention(&self) -> Option<Retention> {
-        let Expiry { due_ms, after_ms } =
-            self.generation.expiry.filter(|_| self.generation.expires_by_retention)?;
-        Some(Retention { after_ms: after_ms?, due_ms })
+        let Expiry { due_ms, after_ms } = self.generation.expiry?;
+        Some(Retention { after_ms: after_ms?, due_ms, keys: self.generation.retention.as_ref()?.0.to_vec() })
+    }
+
+    /// How long after its last write the conversation expires, by its own expiry or by a retention period.
+    pub fn expires_after_ms(&self) -> Option<u64> {
+        self.generation.expiry?.after_ms
+    }
+
+    /// Replaces the metadata, and cancels a retention period that depends on a value which changes.
+    pub(crate) fn replace_metadata(&mut self, metadata: Bytes) {
+        let is_outdated = |keys: &mut RetentionKeys| {
+            let keys = || keys.0.iter().map(String::as_str);
+            field_texts(&self.metadata, keys()) != field_texts(&metadata, keys())
+        };
+        if self.generation.retention.take_if(is_outdated).is_some() {
+            self.generation.expiry = None;
+        }
+        self.metadata = metadata;
     }
 
     /// When the conversation expires. An expiry that depends on the last write waits for open replies.
@@ -71,7 +98,7 @@ impl Conversation {
         };
         if after != before {
             self.generation.expiry = after;
-            self.generation.expires_by_retention = false;
+            self.generation.retention = None;
         }
         after != before
     }
@@ -88,6 +115,42 @@ impl Conversation {
         self.updated_at_ms =
             updated_at_ms.unwrap_or(u64::MAX).min(self.updated_at_ms).max(self.created_at_ms);
         (self.created_at_ms, self.updated_at_ms) != before
+    }
+}
+
+impl RetentionKeys {
+    /// The most keys of a period, and the most bytes of each. Every record with the period has them.
+    pub const COUNT_MAX: usize = 32;
+    pub const BYTES_MAX: usize = 128;
+
+    /// `None` if the keys are too many or too long.
+    pub fn new(keys: BTreeSet<String>) -> Option<RetentionKeys> {
+        let fits = keys.len() <= Self::COUNT_MAX && keys.iter().all(|key| key.len() <= Self::BYTES_MAX);
+        fits.then(|| RetentionKeys(keys.into_iter().collect()))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds the `earlier` keys, unless they would be too many.
+    pub(crate) fn with(self, earlier: &RetentionKeys) -> RetentionKeys {
+        RetentionKeys::new(self.0.iter().chain(&earlier.0).cloned().collect()).unwrap_or(self)
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.0.iter().map(|key| size_of::<String>() + key.len()).sum()
+    }
+
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        write_list(out, &self.0, |out, key| out.bytes(key.as_bytes()));
+    }
+
+    /// Reads at least one key, since a period without keys has an encoding of its own.
+    pub(crate) fn read_from(input: &mut Reader) -> Result<RetentionKeys, CodecError> {
+        let read = read_list(input, |input| input.text().map(str::to_owned))?;
+        let keys = RetentionKeys::new(read.iter().cloned().collect());
+        keys.filter(|keys| !keys.is_empty() && *keys.0 == *read).ok_or(CodecError::Invalid("retention keys"))
     }
 }
 

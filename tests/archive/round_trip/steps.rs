@@ -272,7 +272,8 @@ impl<'a> Family<'a> {
                 (Method::DELETE, format!("{id}/retention"), Value::Null)
             }
             Step::Retain => {
-                (Method::PUT, format!("{id}/retention"), json!({"seconds": 86_400, "grace_seconds": 86_400}))
+                let period = json!({"seconds": 86_400, "grace_seconds": 86_400, "keys": ["a"]});
+                (Method::PUT, format!("{id}/retention"), period)
             }
             Step::Queue => {
                 let path = format!("{id}/events");

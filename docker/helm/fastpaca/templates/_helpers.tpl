@@ -46,3 +46,8 @@ the first container gets the nodes' image, address, key and certificate, and the
   {{- end }}
   {{- $_ = mergeOverwrite $pod (deepCopy $inherited) }}
 {{- end }}
+
+{{- /* The name of a CronJob has at most 52 characters. */}}
+{{- define "fastpaca.expireName" -}}
+{{ include "fastpaca.name" . | trunc 45 | trimSuffix "-" }}-expire
+{{- end }}

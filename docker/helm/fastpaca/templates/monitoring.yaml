@@ -59,6 +59,24 @@ spec:
             description: "`kubectl describe pod -l app={{ $name }}-backups` says why."
             runbook_url: "docs/operations.md#backups_down"
   {{- end }}
+  {{- if (.Values.retention).after }}
+    {{- $cronJob := include "fastpaca.expireName" . }}
+    {{- $of := printf "{namespace=%q, cronjob=%q}" .Release.Namespace $cronJob }}
+    # No run has succeeded since the last one was started. These metrics come from kube-state-metrics.
+    - name: fastpaca-retention
+      rules:
+        - alert: FastpacaRetentionFailing
+          expr: >-
+            max(kube_cronjob_status_last_schedule_time{{ $of }})
+            > max(kube_cronjob_status_last_successful_time{{ $of }} or vector(0))
+          for: 26h
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ .Release.Namespace }} {{ $name }}: the job that sets retention periods does not succeed"
+            description: "`kubectl logs -l app={{ $name }}-expire` says why."
+            runbook_url: "docs/guides/retention.md#run-it-daily"
+  {{- end }}
 {{- end }}
 {{- if $monitoring.dashboard }}
 ---

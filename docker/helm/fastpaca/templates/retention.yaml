@@ -21,11 +21,11 @@
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  {{- /* The name of a CronJob has at most 52 characters. */}}
-  name: {{ $name | trunc 45 | trimSuffix "-" }}-expire
+  name: {{ include "fastpaca.expireName" . }}
 spec:
   schedule: {{ default "@daily" $retention.schedule | quote }}
-  concurrencyPolicy: Forbid
+  {{- /* A run is safe to interrupt, and one that is stuck must not block the next. */}}
+  concurrencyPolicy: Replace
   jobTemplate:
     spec:
       template:

@@ -51,6 +51,8 @@ pub(crate) struct Conversation {
 pub(crate) struct Retention {
     /// The conversation is erased this long after its last write.
     seconds: u64,
+    /// A changed value of one of these metadata keys cancels the period.
+    keys: Vec<String>,
     /// When the conversation will be erased, unless it is written to.
     #[schema(format = DateTime)]
     expires_at: String,
@@ -65,6 +67,9 @@ pub(crate) struct RetentionPeriod {
     /// The conversation is not erased within this time of the request.
     #[schema(minimum = 1)]
     grace_seconds: u64,
+    /// A changed value of one of these metadata keys cancels the period. None by default.
+    #[schema(max_items = 32)]
+    keys: Option<Vec<String>>,
     /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
     /// default.
     if_version: Option<u64>,

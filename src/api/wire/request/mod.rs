@@ -44,7 +44,7 @@ use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
 use crate::conversation::{
     EventId, Guard, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES, NewExpiry,
-    Policy, Put, RetentionPeriod, valid_trigger_ratio,
+    Policy, Put, RetentionKeys, RetentionPeriod, valid_trigger_ratio,
 };
 use crate::formats::Format;
 use crate::formats::date::date;
@@ -582,6 +582,7 @@ pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Expecte
         #[serde(borrow)]
         seconds: Option<&'a RawValue>,
         grace_seconds: Option<&'a RawValue>,
+        keys: Option<&'a RawValue>,
         if_version: Option<&'a RawValue>,
         if_transcript: Option<&'a RawValue>,
     }
@@ -591,7 +592,11 @@ pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Expecte
         let invalid = || format!("{field} must be a whole number from 1 to {EXPIRY_SECONDS_MAX}");
         seconds.map(|seconds| seconds * 1_000).ok_or_else(|| ApiError::InvalidRequest(invalid()))
     };
+    let (count, bytes) = (RetentionKeys::COUNT_MAX, RetentionKeys::BYTES_MAX);
+    let expected = format!("an array of at most {count} strings of at most {bytes} bytes");
+    let keys = |raw: &RawValue| RetentionKeys::new(serde_json::from_str(raw.get()).ok()?);
     let period = RetentionPeriod {
+        keys: optional(fields.keys, "keys", &expected, keys)?.unwrap_or_default(),
         after_ms: in_ms(fields.seconds, "seconds")?,
         grace_ms: in_ms(fields.grace_seconds, "grace_seconds")?,
     };

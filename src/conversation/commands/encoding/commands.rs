@@ -103,6 +103,7 @@ const WRITE_CHECKPOINTS: u8 = 80;
 const RESTORE_WITH_CHECKPOINTS: u8 = 81;
 const GIVE_UP_SUMMARY: u8 = 104;
 const RETAIN: u8 = 105;
+const RETAIN_WITH_KEYS: u8 = 112;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -152,6 +153,7 @@ impl Action {
             Action::GiveUpSummary { .. } => GIVE_UP_SUMMARY,
             Action::Withdraw { .. } => WITHDRAW,
             Action::Overflow { .. } => OVERFLOW,
+            Action::Retain(Some(period)) if !period.keys.is_empty() => RETAIN_WITH_KEYS,
             Action::Retain(_) => RETAIN,
         }
     }
@@ -333,7 +335,9 @@ impl Action {
             RELATE => Action::Relate(Relation::read_from(input)?),
             PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
             TAKE_QUEUED => Action::TakeQueued(TakeQueued::read_from(input)?),
-            RETAIN => Action::Retain(read_some(input, RetentionPeriod::read_from)?),
+            RETAIN | RETAIN_WITH_KEYS => Action::Retain(read_some(input, |input| {
+                RetentionPeriod::read_from(input, ordinal != RETAIN)
+            })?),
             WITHDRAW => Action::Withdraw { number: input.varint()? },
             RESTORE_QUEUED => {
                 let after = input.optional()?;

@@ -221,14 +221,15 @@ pub(super) fn with_checkpoints() -> Conversation {
     real.current().clone()
 }
 
-fn retain() -> Action {
-    Action::Retain(Some(crate::RetentionPeriod { after_ms: 300, grace_ms: 7 }))
+fn retain(keys: &[&str]) -> Action {
+    let keys = crate::RetentionKeys::new(keys.iter().map(|key| key.to_string()).collect()).unwrap();
+    Action::Retain(Some(crate::RetentionPeriod { after_ms: 300, grace_ms: 7, keys }))
 }
 
-pub(super) fn with_retention() -> Conversation {
+pub(super) fn with_retention(keys: &[&str]) -> Conversation {
     let mut real = Harness::new();
     real.apply(Action::Put(Put::default()));
-    real.apply(retain());
+    real.apply(retain(keys));
     real.current().clone()
 }
 
@@ -334,7 +335,8 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_that_edit())
         .chain(commands_of_protocol_16())
         .chain(commands_with_latest_clock())
-        .chain([("retain", command(retain())), ("cancel_retention", command(Action::Retain(None)))])
+        .chain([("retain_with_keys", command(retain(&["pinned", "plan"])))])
+        .chain([("retain", command(retain(&[]))), ("cancel_retention", command(Action::Retain(None)))])
         .collect()
 }
 

@@ -98,7 +98,7 @@ fn in_a_later_generation() -> Conversation {
     let uncopied = Uncopied { records_before: 129, bodies_before: 130, erased_after: 305 };
     let origin = Origin::Known { source: source(), uncopied };
     let generation = Generation {
-        expires_by_retention: false,
+        retention: None,
         first_version: 300,
         expiry: Some(Expiry { due_ms: 1_700_000_000_500, after_ms: Some(60_000) }),
         pins: vec![pin("b"), pin("c")],
@@ -147,7 +147,8 @@ fn encodings_have_not_changed() {
     encodings.push(("event_run", real.store.event_run(&real.id, 1).unwrap().encode()));
     encodings.push(("change_run", real.store.change_run(&real.id, 0).unwrap().encode()));
     encodings.push(("conversation_with_checkpoints", with_checkpoints().encode()));
-    encodings.push(("conversation_with_retention", commands::with_retention().encode()));
+    encodings.push(("conversation_with_retention", commands::with_retention(&[]).encode()));
+    encodings.push(("conversation_with_retention_keys", commands::with_retention(&["plan"]).encode()));
     encodings.push(("idempotency", record.encode()));
     encodings.push(("conversation_with_queue", super::queue::with_queue(Rules::Protocol8).encode()));
     let shortened = trimmed();
@@ -176,7 +177,9 @@ fn encodings_have_not_changed() {
     }
     assert_eq!(Conversation::decode(read("conversation")), Ok(archived()));
     assert_eq!(Conversation::decode(read("conversation_with_checkpoints")), Ok(with_checkpoints()));
-    assert_eq!(Conversation::decode(read("conversation_with_retention")), Ok(commands::with_retention()));
+    assert_eq!(Conversation::decode(read("conversation_with_retention")), Ok(commands::with_retention(&[])));
+    let with_keys = commands::with_retention(&["plan"]);
+    assert_eq!(Conversation::decode(read("conversation_with_retention_keys")), Ok(with_keys));
     assert_eq!(Conversation::decode(read("conversation_with_unanswered")), Ok(unanswered));
     assert_eq!(Conversation::decode(read("annotated_conversation")), Ok(annotated()));
     assert_eq!(

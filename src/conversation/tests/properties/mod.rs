@@ -85,7 +85,9 @@ impl Pair {
             }
             // The model ignores it, since it must change nothing that the model has.
             Op::Retain(after_ms) => {
-                let period = after_ms.map(|after_ms| crate::RetentionPeriod { after_ms, grace_ms: 7 });
+                let keys = after_ms.filter(|after_ms| *after_ms > 1).map(|_| "a".to_owned());
+                let keys = crate::RetentionKeys::new(keys.into_iter().collect()).unwrap();
+                let period = after_ms.map(|after_ms| crate::RetentionPeriod { after_ms, grace_ms: 7, keys });
                 self.real.apply(Action::Retain(period));
             }
             Op::Append { messages, key, version_off_by } => self.append(messages, key, version_off_by),

@@ -241,7 +241,14 @@ impl Traffic<'_> {
             24 => Action::PatchEvent(PatchEvent { seq, at_version, patch, keeps_nulls: false }),
             25 => Action::TakeQueued(TakeQueued { by: None, interrupts: number > 0 }),
             26 => Action::Withdraw { number: state.queued().first().map_or(1, |(queued, _)| queued.number) },
-            27 => Action::Retain((number > 0).then_some(RetentionPeriod { after_ms: number, grace_ms: 9 })),
+            27 => {
+                let keys = crate::conversation::RetentionKeys::new(["a".to_owned()].into()).unwrap();
+                Action::Retain((number > 0).then_some(RetentionPeriod {
+                    after_ms: number,
+                    grace_ms: 9,
+                    keys,
+                }))
+            }
             _ => Action::Overflow { max_tokens: 1_000 },
         }
     }
