@@ -32,7 +32,7 @@ use crate::raft::{
     Node, NodeSettings, NodeStartError, ReclaimSettings, RecoveryError, RecoverySettings, request_rebuild,
 };
 use crate::shards::placement::{GROUPS, META_GROUP, group_of};
-use crate::shards::{Placement, Shards};
+use crate::shards::{LongStops, Placement, Shards};
 use crate::store::{CacheSizes, Failure, ListSettings};
 use crate::tls;
 use crate::tokens::Estimator;
@@ -120,6 +120,7 @@ pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
     raise_file_limit();
     fit_connections(&mut config);
     warn_of_low_memory();
+    config.is_embedded = stop_on_stdin_close;
     let runtime = match workers::runtime("worker", config.worker_threads, config.pin_workers) {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -304,6 +305,12 @@ impl Server {
         node.meet_peers(&peers, &links.handle());
         tokio::spawn(forget_windows(app.clone(), node.wiped(), stop.clone()));
         shards.promise_erasure(config.erase_within);
+        // Long stops are normal for an embedded server, and its application expects expiries on time.
+        if !config.is_embedded {
+            let stops = LongStops::at_start(&config.data_dir, membership.cluster().is_some());
+            shards.hold_expiries(stops.clone());
+            tokio::spawn(stop.clone().run_until_cancelled_owned(stops.keep_saved(config.data_dir.clone())));
+        }
         let placement = watch::Sender::new(Arc::new(Placement::new([])));
         shards.attach(node.clone(), peers.clone(), placement.subscribe());
         let parts = cluster::NodeParts {

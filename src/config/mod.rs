@@ -127,6 +127,8 @@ pub struct Config {
     pub worker_threads: usize,
     pub pin_workers: bool,
     pub token_estimator: EstimatorSpec,
+    /// Whether an application has started the server as its child. It is not a setting.
+    pub is_embedded: bool,
 
     /// Empty: no authentication.
     pub api_keys: Vec<Secret>,
@@ -228,6 +230,7 @@ impl Config {
             worker_threads: 0,
             pin_workers: false,
             token_estimator: EstimatorSpec::chars(4),
+            is_embedded: false,
             api_keys: Vec::new(),
             keys_file: None,
             keys_reload: Duration::from_secs(10),

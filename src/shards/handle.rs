@@ -23,6 +23,7 @@ use super::routing::limits::ServedLimits;
 use super::routing::placement::group_of;
 use super::types::errors::Unavailable;
 use super::upkeep::erasures::ErasureUpkeep;
+use super::upkeep::long_stops::LongStops;
 use crate::conversation::ConversationId;
 use crate::store::Failure;
 
@@ -54,6 +55,7 @@ pub(super) struct ShardsState {
     pub served: ServedLimits,
     pub protocol: RequiredProtocol,
     pub erasing: ErasureUpkeep,
+    pub long_stops: OnceLock<LongStops>,
     /// When each unfinished request for a fork began.
     pub forking: Mutex<Vec<Instant>>,
     pub assembly: Assembly,
@@ -93,6 +95,7 @@ impl Shards {
             served: ServedLimits::new(),
             protocol: RequiredProtocol::default(),
             erasing: ErasureUpkeep::default(),
+            long_stops: OnceLock::new(),
             forking: Mutex::default(),
             assembly: Assembly::default(),
             request_timeout,
@@ -122,6 +125,11 @@ impl Shards {
     /// counts.
     pub fn bound_windows(&self, bytes_max: u64) {
         let _ = self.0.window_bytes_max.set(bytes_max);
+    }
+
+    /// Holds the expiries that these stops have made overdue. Call it before [`Shards::attach`].
+    pub fn hold_expiries(&self, stops: LongStops) {
+        let _ = self.0.long_stops.set(stops);
     }
 
     /// Empties the cache of reduced messages, which may still contain erased content.

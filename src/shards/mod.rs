@@ -84,4 +84,5 @@ pub use self::types::reads::{
     ReadOptions, Reused, Scan, Search, SectionKey, Selection, StoredEvent, StreamedVersion, Usage, Window,
     WindowMessage, WindowNote, WindowRead,
 };
+pub use self::upkeep::long_stops::LongStops;
 pub use crate::store::{ListPosition, Trimmable};

@@ -6,13 +6,17 @@
 //! Unless the clocks of a majority of the members agree, a leader proposes nothing: it might end
 //! conversations too early.
 //!
+//! It also waits with the expiries that a [long stop](super::long_stops) of its node has made overdue.
+//!
 //! The store knows when the next conversation of each group expires. The node waits for the first of these
 //! times, or until the store reports an earlier one.
 
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
@@ -39,9 +43,17 @@ pub(in crate::shards) async fn end_conversations(
     mut earlier_ends: watch::Receiver<()>,
     beats: Beats,
 ) {
+    let stops = shards.upgrade().and_then(|inner| inner.long_stops.get().cloned()).unwrap_or_default();
+    let mut held = 0..0;
     loop {
         let Some(inner) = shards.upgrade().map(Shards::of) else { return };
-        let ended = inner.end_overdue().await;
+        let now_ms = now_ms();
+        let release_ms = stops.next_release_ms(now_ms);
+        if held != stops.held(now_ms) {
+            held = stops.held(now_ms);
+            inner.change_hold(held.clone(), release_ms);
+        }
+        let ended = inner.end_overdue(held.clone()).await;
         drop(inner);
         match ended {
             Ok(()) => sleep(LOOK_INTERVAL).await,
@@ -54,7 +66,7 @@ pub(in crate::shards) async fn end_conversations(
         let Some(end_ms) = shards.upgrade().map(|inner| Shards::of(inner).next_end_ms()) else {
             return;
         };
-        if until(end_ms, &mut earlier_ends, beats).await.is_err() {
+        if until(end_ms.min(release_ms), &mut earlier_ends, beats).await.is_err() {
             return;
         }
     }
@@ -88,8 +100,25 @@ impl Shards {
         hosted.iter().map(|replica| replica.store().next_end_ms()).min().unwrap_or(u64::MAX)
     }
 
+    /// Makes the stores look at the conversations that they have passed over, and logs how many are held now.
+    fn change_hold(&self, held: Range<u64>, release_ms: u64) {
+        let hosted = self.attached().map(|attached| attached.local.hosted()).unwrap_or_default();
+        let stores = Vec::from_iter(hosted.iter().map(|replica| replica.store().clone()));
+        stores.iter().for_each(|store| store.look_for_due());
+        // Counting reads the record of each, so other expiries do not wait for it.
+        tokio::task::spawn_blocking(move || {
+            let conversations: usize = stores.iter().filter_map(|store| store.count_held(&held).ok()).sum();
+            if conversations > 0 {
+                let until = Timestamp::from_millisecond(release_ms as i64).unwrap_or(Timestamp::MAX);
+                let reason =
+                    "they were overdue when this node started after a long stop. A write renews them";
+                warn!(event = "expiries_held", conversations, %until, reason);
+            }
+        });
+    }
+
     /// Ends up to [`MAX_OVERDUE`] conversations of each group.
-    async fn end_overdue(&self) -> Result<(), ReadError> {
+    async fn end_overdue(&self, held: Range<u64>) -> Result<(), ReadError> {
         let Ok(attached) = self.attached() else { return Ok(()) };
         if self.rejects_writes() || !attached.local.is_time_agreed() {
             return Ok(());
@@ -101,7 +130,7 @@ impl Shards {
         if replicas.is_empty() {
             return Ok(());
         }
-        let overdue = run_blocking(move || overdue(&replicas, here, now_ms)).await?;
+        let overdue = run_blocking(move || overdue(&replicas, here, now_ms, &held)).await?;
         let ended = overdue
             .into_iter()
             .map(|(group, overdue)| self.end(group, OverdueConversations::new(now_ms, overdue)));
@@ -117,13 +146,14 @@ fn overdue(
     replicas: &[Arc<dyn LocalReplica>],
     here: u128,
     now_ms: u64,
+    held: &Range<u64>,
 ) -> Result<Vec<(u16, Vec<OverdueConversation>)>, StoreError> {
     let mut found = Vec::new();
     for replica in replicas {
         let can_end = replica.leader() == Some(here) && replica.has_majority();
         // Groups that cannot end conversations here are asked for one too, since that updates their next
         // expiry time.
-        match replica.store().overdue(now_ms, if can_end { MAX_OVERDUE } else { 1 }) {
+        match replica.store().overdue(now_ms, if can_end { MAX_OVERDUE } else { 1 }, held) {
             Ok(overdue) if overdue.is_empty() || !can_end => {}
             Ok(overdue) => found.push((replica.group(), overdue)),
             // The replica was just removed, or a snapshot is replacing its state.

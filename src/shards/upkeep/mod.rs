@@ -3,4 +3,5 @@
 pub(super) mod copies;
 pub(super) mod erasures;
 pub(super) mod expiry;
+pub(super) mod long_stops;
 pub(super) mod replies;

@@ -97,7 +97,7 @@ impl GroupStore {
     }
 
     /// Resets the group's hints and wakes the upkeep tasks, because any conversation may have become due.
-    pub(super) fn look_for_due(&self) {
+    pub(crate) fn look_for_due(&self) {
         self.may_be_pinned.store(true, Ordering::Relaxed);
         self.next_end_ms.store(0, Ordering::Relaxed);
         self.next_reply_ms.store(0, Ordering::Relaxed);
@@ -198,7 +198,7 @@ mod tests {
         let ends_at = |due_ms| Action::Put(Put { expiry: Some(NewExpiry::At { due_ms }), ..Put::default() });
         assert_eq!(told(&mut fixture, Action::Put(Put::default())), (false, false));
         assert_eq!(told(&mut fixture, ends_at(50)), (false, true), "before the first look");
-        assert!(fixture.store.overdue(1, 9).unwrap().is_empty());
+        assert!(fixture.store.overdue(1, 9, &(0..0)).unwrap().is_empty());
         assert_eq!(fixture.store.next_end_ms(), 50);
         assert_eq!(told(&mut fixture, ends_at(60)), (false, false), "it ends later");
         assert_eq!(told(&mut fixture, ends_at(40)), (false, true));
@@ -213,7 +213,7 @@ mod tests {
         let mut fixture = Fixture::new(0);
         let ending = || Action::Put(Put { expiry: Some(NewExpiry::At { due_ms: 50 }), ..Put::default() });
         fixture.command("c0", ending());
-        assert!(fixture.store.overdue(1, 9).unwrap().is_empty());
+        assert!(fixture.store.overdue(1, 9, &(0..0)).unwrap().is_empty());
         fixture.store.retire().unwrap();
         fixture.store.begin();
         let ends = fixture.store.shared.earlier_ends.subscribe();

@@ -1,10 +1,17 @@
 //! Finds the conversations of a group that have expired.
+//!
+//! The caller may *hold* a range of due times. Conversations in it are passed over if they expire at least a
+//! day after their last write. A fixed date or a short life was meant to end, whatever has happened since.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
-use crate::conversation::{Due, OverdueConversation};
+use crate::conversation::{ConversationId, Due, OverdueConversation};
 use crate::store::StoreError;
+
+/// The shortest time after its last write for which a conversation is held.
+const HELD_AFTER_MS_MIN: u64 = 86_400_000;
 
 impl GroupStore {
     /// No conversation ends before this time. Costs nothing, so it can be asked often.
@@ -18,18 +25,57 @@ impl GroupStore {
     }
 
     /// Returns up to `limit` expired conversations, the earliest expiry first. Reads the index if there may
-    /// be any.
-    pub(crate) fn overdue(&self, now_ms: u64, limit: usize) -> Result<Vec<OverdueConversation>, StoreError> {
+    /// be any. Held conversations are not looked at again, so call [`Self::look_for_due`] when `held`
+    /// changes.
+    pub(crate) fn overdue(
+        &self,
+        now_ms: u64,
+        limit: usize,
+        held: &Range<u64>,
+    ) -> Result<Vec<OverdueConversation>, StoreError> {
         if !self.may_be_overdue(now_ms) {
             return Ok(Vec::new());
         }
         // Reset the hint before reading. A change that is applied from here on lowers it again.
-        self.next_end_ms.store(u64::MAX, Ordering::Relaxed);
-        let ends = self.due(Due::Expires { at_ms: 0 }..=Due::Expires { at_ms: u64::MAX }, limit);
-        let next = ends.as_ref().map_or(0, |ends| ends.first().map_or(u64::MAX, |(due, _)| due.at_ms()));
+        let from_ms = self.next_end_ms.swap(u64::MAX, Ordering::Relaxed);
+        let ends = self.first_ends(from_ms, limit, held);
+        let next = ends.as_ref().map_or(0, |ends| ends.first().map_or(u64::MAX, |end| end.due_ms));
         self.next_end_ms.fetch_min(next, Ordering::Relaxed);
-        let over = ends?.into_iter().take_while(|(due, _)| due.at_ms() <= now_ms);
-        Ok(over.map(|(due, id)| OverdueConversation { id, due_ms: due.at_ms() }).collect())
+        Ok(ends?.into_iter().take_while(|end| end.due_ms <= now_ms).collect())
+    }
+
+    pub(crate) fn count_held(&self, held: &Range<u64>) -> Result<usize, StoreError> {
+        self.due_within(held.clone())?.iter().map(|(_, id)| self.can_be_held(id).map(usize::from)).sum()
+    }
+
+    /// The first `limit` expiries from `from_ms` on that are not held.
+    fn first_ends(
+        &self,
+        from_ms: u64,
+        limit: usize,
+        held: &Range<u64>,
+    ) -> Result<Vec<OverdueConversation>, StoreError> {
+        let passed_max = self.due_within(held.start.max(from_ms)..held.end)?.len();
+        let later = Due::Expires { at_ms: from_ms }..=Due::Expires { at_ms: u64::MAX };
+        let mut ends = Vec::new();
+        for (due, id) in self.due(later, passed_max + limit)? {
+            if ends.len() < limit && !(held.contains(&due.at_ms()) && self.can_be_held(&id)?) {
+                ends.push(OverdueConversation { id, due_ms: due.at_ms() });
+            }
+        }
+        Ok(ends)
+    }
+
+    fn due_within(&self, times: Range<u64>) -> Result<Vec<(Due, ConversationId)>, StoreError> {
+        if times.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.due(Due::Expires { at_ms: times.start }..=Due::Expires { at_ms: times.end - 1 }, usize::MAX)
+    }
+
+    fn can_be_held(&self, id: &ConversationId) -> Result<bool, StoreError> {
+        let after_ms = self.peek(id, |conversation, _| conversation.expires_after_ms())?.flatten();
+        Ok(after_ms >= Some(HELD_AFTER_MS_MIN))
     }
 }
 
@@ -95,7 +141,7 @@ mod tests {
                     }
                     _ => {
                         let is_over = |(due, _): &(Option<u64>, _)| due.is_some_and(|due| due <= now_ms);
-                        let ends = fixture.store.overdue(now_ms, 2).unwrap();
+                        let ends = fixture.store.overdue(now_ms, 2, &(0..0)).unwrap();
                         let over = model.values().filter(|end| is_over(end)).count();
                         prop_assert_eq!(ends.len(), over.min(2));
                         for OverdueConversation { id: ended, .. } in &ends {
@@ -116,13 +162,37 @@ mod tests {
         fixture.set_expiry(0, NewExpiry::After { after_ms: 10 });
         fixture.now_ms += 10;
         let now_ms = fixture.now_ms;
-        let due = fixture.store.overdue(now_ms, 9).unwrap();
+        let due = fixture.store.overdue(now_ms, 9, &(0..0)).unwrap();
         assert_eq!(due, [OverdueConversation { id: id("c0"), due_ms: now_ms }]);
         fixture.append(0, 1);
         assert_eq!(fixture.end(now_ms, due.clone()), 0);
-        assert_eq!(fixture.store.overdue(now_ms, 9).unwrap(), []);
+        assert_eq!(fixture.store.overdue(now_ms, 9, &(0..0)).unwrap(), []);
         assert_eq!(fixture.end(now_ms + 9, due.clone()), 0, "by the time in the entry");
         assert_eq!(fixture.end(now_ms + 10, due), 1);
+    }
+
+    #[test]
+    fn held_conversations_delay_no_others_and_end_after_the_hold() {
+        let mut fixture = Fixture::new(0);
+        let due_ms = fixture.now_ms + HELD_AFTER_MS_MIN;
+        (0..5).for_each(|name| fixture.set_expiry(name, NewExpiry::After { after_ms: HELD_AFTER_MS_MIN }));
+        fixture.set_expiry(5, NewExpiry::After { after_ms: HELD_AFTER_MS_MIN - 1 });
+        fixture.set_expiry(6, NewExpiry::At { due_ms: due_ms + 1 });
+        fixture.set_expiry(7, NewExpiry::After { after_ms: HELD_AFTER_MS_MIN + 5 });
+        let (now_ms, held) = (due_ms + 9, 0..due_ms + 3);
+        assert_eq!(fixture.store.count_held(&held).unwrap(), 5);
+        for name in ["c5", "c6", "c7"] {
+            let ends = fixture.store.overdue(now_ms, 1, &held).unwrap();
+            assert_eq!(ends[0].id, id(name));
+            assert_eq!(fixture.end(now_ms, ends), 1);
+        }
+        assert_eq!(fixture.store.overdue(now_ms, 1, &held).unwrap(), []);
+        assert!(!fixture.store.may_be_overdue(now_ms), "the held ones are not read again");
+
+        fixture.set_expiry(0, NewExpiry::At { due_ms: 5 });
+        assert_eq!(fixture.store.overdue(now_ms, 9, &held).unwrap().len(), 1);
+        fixture.store.look_for_due();
+        assert_eq!(fixture.store.overdue(now_ms, 9, &(0..0)).unwrap().len(), 5);
     }
 
     #[test]
@@ -131,11 +201,11 @@ mod tests {
         fixture.set_expiry(0, NewExpiry::At { due_ms: 5 });
         let pinned = fixture.command("c0", Action::Pin { fork: ForkRef::In(7), at_seq: 0 });
         let Outcome::Pinned { number, .. } = pinned else { panic!("{pinned:?}") };
-        let over = fixture.store.overdue(5, 9).unwrap();
+        let over = fixture.store.overdue(5, 9, &(0..0)).unwrap();
         assert_eq!(fixture.end(5, over.clone()), 1);
         let hidden_by = fixture.index;
         assert_eq!(fixture.end(5, over), 0, "it has ended");
-        assert!(fixture.store.overdue(u64::MAX, 9).unwrap().is_empty());
+        assert!(fixture.store.overdue(u64::MAX, 9, &(0..0)).unwrap().is_empty());
         assert_eq!(fixture.store.pinned(9).unwrap(), [id("c0")]);
         assert_eq!(fixture.store.settled_erasures().unwrap(), Some(hidden_by - 1));
         fixture.command("c0", Action::Unpin(ForkPin { fork: ForkRef::In(7), at_seq: 0, number }));
