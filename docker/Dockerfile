@@ -46,7 +46,8 @@ RUN echo 'fastpaca:x:10001:10001::/data:/sbin/nologin' >> /etc/passwd && echo 'f
     install -d -o 10001 -g 10001 -m 0700 /data
 # FASTPACA_RUN_AS: a server that is started as root gives /data to this user and continues as that user. So a
 # directory of the host works as a volume with any owner. With `--user 10001:10001`, nothing runs as root.
-ENV FASTPACA_DATA_DIR=/data FASTPACA_RUN_AS=10001:10001
+# container: a server without a key listens on all interfaces only in a container, and not every engine says so.
+ENV FASTPACA_DATA_DIR=/data FASTPACA_RUN_AS=10001:10001 container=oci
 VOLUME /data
 EXPOSE 4000
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 CMD ["fastpaca", "health"]
@@ -66,7 +67,7 @@ RUN set -e; fastpaca --version; \
 FROM scratch
 COPY --from=files /files /
 COPY --from=debug --chown=10001:10001 /data /data
-ENV PATH=/usr/local/bin FASTPACA_DATA_DIR=/data FASTPACA_RUN_AS=10001:10001
+ENV PATH=/usr/local/bin FASTPACA_DATA_DIR=/data FASTPACA_RUN_AS=10001:10001 container=oci
 VOLUME /data
 EXPOSE 4000
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 CMD ["fastpaca", "health"]

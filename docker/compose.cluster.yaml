@@ -2,7 +2,7 @@
 # of the machine. In production, give every node its own machine. Run in the directory of this file:
 #     echo "FASTPACA_CLUSTER_SECRET=$(openssl rand -hex 32)" >> .env
 #     docker compose -f compose.cluster.yaml up -d --build
-# The nodes listen on ports 4001, 4002 and 4003. Profiles add more:
+# The nodes listen on ports 4001, 4002 and 4003 of localhost, or of PUBLISH_ADDRESS. Profiles add more:
 #     --profile monitoring    Prometheus on 9090, Grafana with the dashboard on 3000 (first login admin/admin)
 #     --profile backups       continuous backups; needs BACKUP_DESTINATION and the bucket's credentials in .env
 #     --profile postgres      a database for the archive; needs in .env:
@@ -41,7 +41,7 @@ services:
     environment:
       <<: *settings
       FASTPACA_NODE_NAME: fastpaca-1
-    ports: ["${FASTPACA_PORT_1:-4001}:4000"]
+    ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:${FASTPACA_PORT_1:-4001}:4000"]
     volumes: ["data-1:/data"]
 
   fastpaca-2:
@@ -49,7 +49,7 @@ services:
     environment:
       <<: *settings
       FASTPACA_NODE_NAME: fastpaca-2
-    ports: ["${FASTPACA_PORT_2:-4002}:4000"]
+    ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:${FASTPACA_PORT_2:-4002}:4000"]
     volumes: ["data-2:/data"]
 
   fastpaca-3:
@@ -57,7 +57,7 @@ services:
     environment:
       <<: *settings
       FASTPACA_NODE_NAME: fastpaca-3
-    ports: ["${FASTPACA_PORT_3:-4003}:4000"]
+    ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:${FASTPACA_PORT_3:-4003}:4000"]
     volumes: ["data-3:/data"]
 
   backups:

@@ -1,6 +1,6 @@
 # One node. Run in the directory of this file:
 #     docker compose up -d --build        (docker-compose with the older program)
-# Set FASTPACA_API_KEY here or in .env before others can reach the port. See docs/deployment.md for more.
+# To serve other machines, set FASTPACA_API_KEY and PUBLISH_ADDRESS=0.0.0.0 in .env. See docs/deployment.md for more.
 # For continuous backups, set COMPOSE_PROFILES=backups, BACKUP_DESTINATION and the bucket's credentials in .env.
 services:
   fastpaca:
@@ -21,7 +21,7 @@ services:
       - FASTPACA_CLUSTER_SECRET
       - FASTPACA_POSTGRES_URL
     ports:
-      - "4000:4000"
+      - "${PUBLISH_ADDRESS:-127.0.0.1}:4000:4000"
     volumes:
       - data:/data
 

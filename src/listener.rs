@@ -17,6 +17,13 @@ pub(crate) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
+/// Replaces a listener by one on the same port of all IPv4 interfaces.
+pub(crate) async fn widened(listener: TcpListener) -> io::Result<TcpListener> {
+    let port = listener.local_addr()?.port();
+    drop(listener);
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
+}
+
 /// Returns the address at which a process on the same host reaches a listener on `listen`.
 pub(crate) fn local_address(listen: IpAddr) -> IpAddr {
     // Many containers can listen on `[::]`, but have no IPv6 address, not even `::1`.

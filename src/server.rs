@@ -43,8 +43,8 @@ use crate::workers;
 /// still be sent.
 const FAILURE_GRACE: Duration = Duration::from_millis(500);
 
-/// Logged when any node that reaches the port could join the cluster.
-const OPEN_CLUSTER: &str = "neither FASTPACA_CLUSTER_SECRET nor FASTPACA_API_KEY is set: any node that reaches this one can join its cluster";
+/// Logged when a node needs no secret to join the cluster.
+const OPEN_CLUSTER: &str = "neither FASTPACA_CLUSTER_SECRET nor FASTPACA_API_KEY is set: any node on a nearby network can join this cluster";
 
 /// At most one in this many open files is a segment that is kept open for reading.
 const FILES_PER_SEGMENT: u64 = 8;
@@ -297,6 +297,15 @@ impl Server {
         }
         let peers = Peers::start(settings, links.handle(), Handle::current(), metrics.clone());
         app.set_peer_acceptor(Arc::new(AcceptPeers(peers.clone())));
+        let links_now = peers.links();
+        app.set_known_nodes(Box::new(move || {
+            links_now.borrow().iter().map(|link| link.address.ip().to_canonical()).collect()
+        }));
+        if config.may_widen_listen {
+            tokio::spawn(
+                stop.clone().run_until_cancelled_owned(listen_for_members(app.clone(), peers.clone())),
+            );
+        }
         let node = Arc::new(start_node(&config, node_id, journal, peers.clone(), &metrics, &failure).await?);
         if node.is_halted_on(node_id, META_GROUP) {
             return Err(StartError::ClusterState(cluster::STATE_HALTED.into()));
@@ -519,6 +528,19 @@ fn node_id(data_dir: &Path) -> io::Result<u128> {
 /// as a boot.
 fn boot_id() -> String {
     platform::boot_id().unwrap_or_else(|| Uuid::new_v4().to_string())
+}
+
+/// Listens on all interfaces once the cluster state names a member on another machine. That happens to the
+/// first node of a cluster that grew, if it never got seeds.
+async fn listen_for_members(app: App, peers: Peers) {
+    let mut links = peers.links();
+    if links.wait_for(|links| links.iter().any(|link| !link.address.ip().is_loopback())).await.is_ok() {
+        info!(
+            event = "listening_for_members",
+            "listening on all interfaces, because the cluster has other nodes"
+        );
+        app.widen_listener();
+    }
 }
 
 /// Empties the cache of windows each time that erased data was removed from the files.

@@ -16,6 +16,7 @@ mod extract;
 mod frames;
 mod handlers;
 mod history;
+mod neighbours;
 mod openapi;
 mod origin;
 mod precondition;

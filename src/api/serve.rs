@@ -68,7 +68,7 @@ const LAST_REQUEST_MAX: Duration = Duration::from_secs(1);
 /// Serves connections until `shutdown`. Then closes the listener and the streams, and finishes, within a time
 /// limit, requests that are in flight or still arrive on open connections. Connections that do not end in
 /// time are dropped.
-pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken) {
+pub async fn serve(mut listener: TcpListener, app: App, shutdown: CancellationToken) {
     let builder = Arc::new(builder());
     let tasks = TaskTracker::new();
     let abort = CancellationToken::new();
@@ -92,6 +92,13 @@ pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken)
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
+            () = app.widening() => {
+                listener = match crate::listener::widened(listener).await {
+                    Ok(listener) => listener,
+                    Err(error) => return tracing::error!(event = "listener_lost", %error),
+                };
+                continue;
+            }
             () = shutdown.cancelled() => break,
         };
         match accepted {

@@ -18,7 +18,7 @@ pub(crate) mod spelling;
 use std::fmt;
 use std::fs;
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -123,6 +123,10 @@ pub struct Config {
     /// The user to continue as, if the process is started as root.
     pub run_as: Option<RunAs>,
     pub listen: SocketAddr,
+    /// Whether `listen` is on the loopback interface only by default. It is not a setting.
+    pub may_widen_listen: bool,
+    /// Whether the node runs in a pod. It is not a setting.
+    pub in_kubernetes: bool,
     /// 0 = one per core.
     pub worker_threads: usize,
     pub pin_workers: bool,
@@ -135,6 +139,7 @@ pub struct Config {
     pub keys_file: Option<PathBuf>,
     /// How often the keys file is read. It is not a setting: only tests change it.
     pub keys_reload: Duration,
+    pub trust_network: bool,
     pub metrics_public: bool,
     pub console: bool,
     /// Each is `scheme://host[:port]`, or `*`.
@@ -227,6 +232,8 @@ impl Config {
             data_dir: PathBuf::new(),
             run_as: None,
             listen: SocketAddr::from(([0, 0, 0, 0], 0)),
+            may_widen_listen: false,
+            in_kubernetes: false,
             worker_threads: 0,
             pin_workers: false,
             token_estimator: EstimatorSpec::chars(4),
@@ -234,6 +241,7 @@ impl Config {
             api_keys: Vec::new(),
             keys_file: None,
             keys_reload: Duration::from_secs(10),
+            trust_network: false,
             metrics_public: true,
             console: true,
             cors_origins: Vec::new(),
@@ -327,6 +335,12 @@ impl Config {
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         self.max_connections = self.max_connections.min(left);
         self.max_connections_per_address = self.max_connections_per_address.min(left);
+    }
+
+    /// Whether a setting shows that other machines are meant to connect.
+    fn expects_others(&self) -> bool {
+        let has_secret = !self.api_keys.is_empty() || !self.cluster_secrets.is_empty();
+        has_secret || !self.cluster_seeds.is_empty() || self.trust_network
     }
 
     /// Checks rules that involve several settings. The error names the one to change.
@@ -509,6 +523,13 @@ impl LoadedConfig {
         if origins[settings::position("body_max_bytes")] == Origin::Default {
             config.body_max_bytes = config.body_max_bytes.min(config.batch_body_max_bytes);
         }
+        // A container's loopback interface cannot be reached through a published port.
+        if origins[settings::position("listen")] == Origin::Default
+            && (config.expects_others() || source::is_container(environment))
+        {
+            config.listen.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+        config.in_kubernetes = source::is_kubernetes(environment);
         config.check()?;
         config.peer_protocols = source::test_protocols(environment);
         let mut loaded = LoadedConfig { config, origins };
@@ -544,6 +565,8 @@ impl LoadedConfig {
         KeysFile::of(&self.config)?.map(|mut file| file.changed()).transpose()?;
         self.config.check_listener()?;
         self.config.prove_tls()?;
+        self.config.may_widen_listen =
+            self.origin("listen") == Origin::Default && self.config.listen.ip().is_loopback();
         let dir = self.config.data_dir.clone();
         prove_writable(&dir).map_err(|error| ConfigError::DataDir { path: dir.clone(), error })?;
         if self.config.node_name.is_empty() {

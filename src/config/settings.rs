@@ -98,10 +98,11 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting {
         section: NODE,
         key: "listen",
-        default: Some("0.0.0.0:4000"),
+        default: Some("127.0.0.1:4000"),
         example: "",
-        doc: "Address and port for clients, other nodes, health checks and metrics. `[::]:4000` accepts \
-              both IPv6 and IPv4, and also works on a host without IPv6.",
+        doc: "Address and port for clients, other nodes, health checks and metrics. The default is \
+              0.0.0.0:4000 in a container, in a cluster, and with api_key, cluster_secret or trust_network. \
+              `[::]:4000` accepts both IPv6 and IPv4, and also works on a host without IPv6.",
         field: |c| Field::Address(&mut c.listen),
     },
     Setting {
@@ -136,7 +137,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         default: None,
         example: "key-in-use,key-coming-next",
         doc: "Keys that are accepted as `Authorization: Bearer KEY`. List two to rotate them. Unset: no \
-              authentication. Prefer the environment to a file for secrets.",
+              authentication, and only nearby clients. Prefer the environment to a file for secrets.",
         field: |c| Field::Secrets(&mut c.api_keys),
     },
     Setting {
@@ -147,6 +148,15 @@ pub(super) static SETTINGS: &[Setting] = &[
         doc: "TOML file of named keys, which have limited rights and sign tokens for browsers. It is read \
               again every 10 s. Requires api_key. Unset: no named keys and no tokens.",
         field: |c| Field::File(&mut c.keys_file),
+    },
+    Setting {
+        section: ACCESS,
+        key: "trust_network",
+        default: Some("false"),
+        example: "",
+        doc: "Without api_key, also serve public addresses and any host name. Everybody who reaches the port \
+              can then read and change all data.",
+        field: |c| Field::Flag(&mut c.trust_network),
     },
     Setting {
         section: ACCESS,
@@ -238,7 +248,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         default: None,
         example: "secret-in-use,secret-coming-next",
         doc: "Up to 16 secrets that authenticate nodes. Two nodes need one in common. Unset: derived from \
-              the first 16 keys of api_key. If that is unset too, any node can join.",
+              the first 16 keys of api_key. If that is unset too, any nearby node can join.",
         field: |c| Field::Secrets(&mut c.cluster_secrets),
     },
     Setting {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::settings::{self, PREFIX, SETTINGS, Setting};
 use super::spelling;
-use crate::text;
+use crate::{platform, text};
 
 /// Longest part of an invalid value that an error message repeats.
 const SHOWN_CHARS_MAX: usize = 80;
@@ -47,6 +47,10 @@ pub enum Origin {
 /// The environment variables of a process.
 pub trait Environment {
     fn variables(&self) -> Vec<(OsString, OsString)>;
+
+    fn has_container_root(&self) -> bool {
+        false
+    }
 }
 
 /// The environment of this process.
@@ -56,6 +60,10 @@ pub struct ProcessEnvironment;
 impl Environment for ProcessEnvironment {
     fn variables(&self) -> Vec<(OsString, OsString)> {
         std::env::vars_os().collect()
+    }
+
+    fn has_container_root(&self) -> bool {
+        platform::has_container_root()
     }
 }
 
@@ -185,6 +193,17 @@ pub(super) fn test_protocols(environment: &dyn Environment) -> Option<(u16, u16)
     let given = environment.variables().into_iter().find(|(name, _)| name == TEST_PROTOCOLS)?.1;
     let (min, max) = given.to_str()?.split_once('-')?;
     Some((min.parse().ok()?, max.parse().ok()?))
+}
+
+pub(super) fn is_kubernetes(environment: &dyn Environment) -> bool {
+    environment.variables().iter().any(|(name, _)| name == "KUBERNETES_SERVICE_HOST")
+}
+
+/// Podman, LXC and our own image set the variable `container`.
+pub(super) fn is_container(environment: &dyn Environment) -> bool {
+    environment.variables().iter().any(|(name, _)| name == "container")
+        || is_kubernetes(environment)
+        || environment.has_container_root()
 }
 
 /// Kubernetes gives every pod variables for the services in its namespace. For a service named `fastpaca`

@@ -448,3 +448,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_node_listens_on_loopback_unless_something_shows_that_others_connect() {
+    let listen = |variable| LoadedConfig::load(None, &[variable]).unwrap().config().listen.to_string();
+    assert_eq!(listen(("FASTPACA_NODE_NAME", "laptop")), "127.0.0.1:4000");
+    for variable in [
+        ("FASTPACA_API_KEY", "sesame"),
+        ("FASTPACA_CLUSTER_SECRET", "sesame"),
+        ("FASTPACA_CLUSTER_SEED", "node:4000"),
+        ("FASTPACA_TRUST_NETWORK", "true"),
+        ("FASTPACA_LISTEN", "0.0.0.0:4000"),
+        ("KUBERNETES_SERVICE_HOST", "10.96.0.1"),
+        ("container", "oci"),
+    ] {
+        assert_eq!(listen(variable), "0.0.0.0:4000", "{variable:?}");
+    }
+    let chosen = [("FASTPACA_LISTEN", "127.0.0.1:4000"), ("FASTPACA_API_KEY", "sesame")];
+    assert!(LoadedConfig::load(None, &chosen).unwrap().config().listen.ip().is_loopback());
+}

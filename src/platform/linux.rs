@@ -22,6 +22,19 @@ pub(crate) fn boot_id() -> Option<String> {
     Some(read("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
+/// Whether the root file system is a container's. Docker and Podman leave a file there, and most other
+/// engines use an overlay.
+pub(crate) fn has_container_root() -> bool {
+    const OVERLAYFS_SUPER_MAGIC: rustix::fs::FsWord = 0x794c_7630;
+    ["/.dockerenv", "/run/.containerenv"].iter().any(|marker| Path::new(marker).exists())
+        || rustix::fs::statfs("/").is_ok_and(|root| root.f_type == OVERLAYFS_SUPER_MAGIC)
+}
+
+/// Whether the kernel is that of Docker Desktop's virtual machine.
+pub(crate) fn is_linuxkit() -> bool {
+    read("/proc/sys/kernel/osrelease").is_some_and(|release| release.contains("linuxkit"))
+}
+
 /// The cores that the current thread may use. `None` on a machine with more cores than a `CpuSet` holds.
 pub(crate) fn thread_cores() -> Option<Vec<usize>> {
     let cores = sched_getaffinity(None).ok()?;

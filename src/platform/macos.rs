@@ -21,6 +21,14 @@ pub(crate) fn boot_id() -> Option<String> {
     text(c"kern.bootsessionuuid")
 }
 
+pub(crate) fn has_container_root() -> bool {
+    false
+}
+
+pub(crate) fn is_linuxkit() -> bool {
+    false
+}
+
 pub(crate) fn thread_cores() -> Option<Vec<usize>> {
     None
 }

@@ -1,12 +1,14 @@
-//! Decides which requests are served: by the caller's rights, by origin, by rate, and by the number of
-//! requests in flight.
+//! Decides which requests are served: by the caller's rights, by address and origin, by rate, and by the
+//! number of requests in flight.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::Request;
 
 use crate::api::access::{Principal, RateLimit, Right, Slots};
 use crate::api::error::ApiError;
+use crate::api::neighbours::Neighbours;
 use crate::api::origin::Origins;
 use crate::api::routes::{Class, Found};
 use crate::api::scope::AppState;
@@ -20,6 +22,7 @@ const OPERATORS_MAX: usize = 32;
 pub(super) struct AdmissionControl {
     app: Arc<AppState>,
     origins: Origins,
+    pub(super) neighbours: Neighbours,
     rate: Option<RateLimit>,
     in_flight: Slots,
     operators: Slots,
@@ -30,6 +33,7 @@ impl AdmissionControl {
     pub(super) fn new(app: Arc<AppState>, origins: Origins) -> AdmissionControl {
         AdmissionControl {
             origins,
+            neighbours: Neighbours::new(&app.config),
             rate: app.limits.rate.map(|(per_second, burst)| RateLimit::new(per_second, burst)),
             in_flight: Slots::new(app.limits.in_flight),
             operators: Slots::new(OPERATORS_MAX),
@@ -43,9 +47,10 @@ impl AdmissionControl {
     pub(super) fn admit(
         &self,
         request: &Request,
+        from: Option<IpAddr>,
         found: Found<'_>,
     ) -> (Principal, Result<Admission, ApiError>) {
-        match self.authenticate(request, found.right()) {
+        match self.authenticate(request, from, found.right()) {
             Ok(principal) => {
                 let admission = self.admit_caller(request, found, &principal);
                 (principal, admission)
@@ -68,12 +73,18 @@ impl AdmissionControl {
         self.take_slot(request, class, principal)
     }
 
-    fn authenticate(&self, request: &Request, right: Option<Right>) -> Result<Principal, ApiError> {
+    fn authenticate(
+        &self,
+        request: &Request,
+        from: Option<IpAddr>,
+        right: Option<Right>,
+    ) -> Result<Principal, ApiError> {
         if right == Some(Right::Public) {
             return Ok(Principal::Nobody);
         }
         // A browser never adds a key or token automatically. So the origin matters only if none is required.
         if self.app.access.is_open() {
+            self.neighbours.admit_client(request, from)?;
             return self.origins.admit(request).map(|()| Principal::Root);
         }
         let access = &self.app.access;

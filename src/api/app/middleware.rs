@@ -48,7 +48,7 @@ impl App {
         let asked_reply = reply_status::asked(request.headers());
         let (request, unread) = UnreadBody::of(request);
         let found = inner.routes.find(&method, uri.path());
-        let (principal, admitted) = inner.admission.admit(&request, found);
+        let (principal, admitted) = inner.admission.admit(&request, peer.map(|peer| peer.ip()), found);
         let is_private = admitted.is_ok() && principal.is_token();
         let (mut response, mut admission) = match admitted {
             Ok(admission) => {

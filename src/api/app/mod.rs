@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use axum::response::{IntoResponse, Response};
 use http::header;
+use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tower_http::cors::CorsLayer;
@@ -22,6 +23,7 @@ use self::access_log::AccessLog;
 use self::admission_control::AdmissionControl;
 use self::request_ids::RequestIds;
 use super::error::{ApiError, render};
+use super::neighbours::KnownNodes;
 use super::origin::Origins;
 use super::replies::MessageAssembler;
 use super::routes::{Class, Routes};
@@ -55,6 +57,7 @@ struct AppInner {
     ids: RequestIds,
     peer_upgrades: PeerUpgrades,
     tls: OnceLock<TlsAcceptor>,
+    widening: Notify,
 }
 
 impl App {
@@ -79,6 +82,7 @@ impl App {
             ids: RequestIds::new(),
             peer_upgrades: PeerUpgrades::new(),
             tls: OnceLock::new(),
+            widening: Notify::new(),
             state,
         }))
     }
@@ -118,6 +122,21 @@ impl App {
         self.0.peer_upgrades.set_acceptor(acceptor);
     }
 
+    /// Sets how to find the addresses of other nodes, which a node without a key serves too.
+    pub(crate) fn set_known_nodes(&self, known: KnownNodes) {
+        self.0.admission.neighbours.set_known_nodes(known);
+    }
+
+    /// Moves the listener from the loopback interface to all interfaces.
+    pub(crate) fn widen_listener(&self) {
+        self.0.widening.notify_one();
+    }
+
+    /// Resolves after [`App::widen_listener`].
+    pub(crate) async fn widening(&self) {
+        self.0.widening.notified().await;
+    }
+
     /// Responds to another node's request to upgrade the connection. The request needs no API key and does
     /// not count as in flight. `connection` is held until the peer has proven to be a node.
     pub(crate) fn accept_peer<B: Send + 'static>(
@@ -128,10 +147,11 @@ impl App {
     ) -> Response {
         let request_id = self.0.ids.of(request.headers());
         // Only web pages send `Origin`, nodes do not.
-        let accepted = match request.headers().get(header::ORIGIN) {
+        let admitted = match request.headers().get(header::ORIGIN) {
             Some(origin) => Err(ApiError::ForeignOrigin(String::from_utf8_lossy(origin.as_bytes()).into())),
-            None => self.0.peer_upgrades.respond(request, peer, connection),
+            None => self.0.admission.neighbours.admit_node(peer.ip()),
         };
+        let accepted = admitted.and_then(|()| self.0.peer_upgrades.respond(request, peer, connection));
         let mut response = accepted.unwrap_or_else(IntoResponse::into_response);
         render(&mut response, &request_id);
         self.metrics().requests(response.status().as_u16());

@@ -17,11 +17,15 @@ pub(crate) fn text(program: &str, config: &Config) -> String {
     let url = url_of(config);
     let data = path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     let console = if config.console { format!("{url}/console") } else { "off (FASTPACA_CONSOLE)".to_owned() };
-    let access = match config.api_keys.len() {
-        0 => {
-            "no API key is set: everybody who reaches this port can read and write everything; FASTPACA_API_KEY sets one"
-        }
-        _ => "with an API key of FASTPACA_API_KEY",
+    let access = if !config.api_keys.is_empty() {
+        "with an API key of FASTPACA_API_KEY".to_owned()
+    } else {
+        let who = match (config.listen.ip().is_loopback(), config.trust_network) {
+            (true, _) => "on this machine",
+            (false, false) => "on a nearby network",
+            (false, true) => "who reaches this port",
+        };
+        format!("no API key is set: everybody {who} can read and write everything; FASTPACA_API_KEY sets one")
     };
     let elsewhere = if url == DEFAULT_URL { String::new() } else { format!(" --url {url}") };
     format!(
