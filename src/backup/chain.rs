@@ -49,7 +49,7 @@ impl Chain {
     pub(crate) fn open(paths: &[PathBuf]) -> Result<Chain, BackupError> {
         let readers = paths.iter().map(|path| Reader::open(path)).collect::<Result<_, _>>()?;
         let mut earlier: Vec<Link> = in_order(readers)?.into_iter().map(Link::new).collect();
-        let mut last = earlier.pop().ok_or("no backup is named")?;
+        let mut last = earlier.pop().ok_or_else(|| BackupError::other("no backup is named"))?;
         let inventory = if earlier.is_empty() { Inventory::default() } else { last.reader.inventory()? };
         let mut sources = vec![earlier.len() as u32; inventory.0.len()];
         for (number, link) in earlier.iter_mut().enumerate().rev() {
@@ -112,7 +112,9 @@ impl Chain {
             if lacking > 0 {
                 let path = link.reader.path().display();
                 let last = self.path().display();
-                return Err(format!("{path}: it lacks {lacking} conversations that {last} needs").into());
+                return Err(BackupError::Other(format!(
+                    "{path}: it lacks {lacking} conversations that {last} needs"
+                )));
             }
         }
         Ok(())
@@ -167,10 +169,14 @@ fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, BackupError> {
             let one = other.path().display();
             let another = reader.path().display();
             if other.header().cluster_id != reader.header().cluster_id {
-                return Err(format!("{one} and {another} are backups of different clusters").into());
+                return Err(BackupError::Other(format!(
+                    "{one} and {another} are backups of different clusters"
+                )));
             }
             if other.header().id == reader.header().id {
-                return Err(format!("{one} and {another} are the same backup: name it only once").into());
+                return Err(BackupError::Other(format!(
+                    "{one} and {another} are the same backup: name it only once"
+                )));
             }
         }
     }
@@ -178,12 +184,11 @@ fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, BackupError> {
         if let Some(Previous { id, name, begun_at }) = &reader.header().previous
             && !left.iter().any(|other| other.header().id == *id)
         {
-            return Err(format!(
+            return Err(BackupError::Other(format!(
                 "{} is incremental, and the backup before it is missing: it was named {name}, and begun at \
                  {begun_at}. Name every file of the chain, back to its full backup",
                 reader.path().display()
-            )
-            .into());
+            )));
         }
     }
     let mut chain: Vec<Reader> = Vec::new();
@@ -198,9 +203,9 @@ fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, BackupError> {
                 Some(before) => format!("follow {}", before.path().display()),
                 None => "are full backups".to_owned(),
             };
-            return Err(format!("{one} and {other} both {both}: name only one of them").into());
+            return Err(BackupError::Other(format!("{one} and {other} both {both}: name only one of them")));
         }
-        chain.push(next.pop().ok_or("the chain has no full backup")?);
+        chain.push(next.pop().ok_or_else(|| BackupError::other("the chain has no full backup"))?);
     }
     Ok(chain)
 }

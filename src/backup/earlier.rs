@@ -31,11 +31,10 @@ impl Earlier {
         let mut trailer = Reader::open(path)?;
         let mut erasures = Vec::new();
         trailer.check_cluster(cluster)?;
-        let failed = |why| format!("{}: {why}", path.display());
-        while let Some(more) = trailer.next_erased().map_err(failed)? {
+        while let Some(more) = trailer.next_erased()? {
             erasures.extend(more);
         }
-        let applied = trailer.end().map_err(failed)?.applied;
+        let applied = trailer.end()?.applied;
         Ok(Earlier { chain, groups: BTreeSet::new(), applied, erasures, waiting: None })
     }
 

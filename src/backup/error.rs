@@ -29,18 +29,26 @@ pub(crate) enum BackupError {
     #[error("backup {number} is incomplete: {lack}")]
     Incomplete { number: u64, lack: String },
     #[error("the list {list} is damaged: {why}. Move it out of the destination to continue without it")]
-    DamagedList { list: String, why: String },
+    DamagedList { list: String, why: Invalid },
     #[error("{}: at offset {offset}: {why}", .path.display())]
-    DamagedBackup { path: PathBuf, offset: u64, why: String },
+    DamagedBackup { path: PathBuf, offset: u64, why: Invalid },
     /// A local file cannot be read or written.
     #[error("{}: {error}", .path.display())]
     File { path: PathBuf, error: io::Error },
     #[error(transparent)]
     Cluster(#[from] ClientError),
-    /// A failure that no caller needs to distinguish.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// A failure that no caller needs to distinguish. Nothing converts to it implicitly.
     #[error("{0}")]
     Other(String),
 }
+
+/// Why excerpts, erasures or blocks fail their checks. A caller that knows their file names it instead, in
+/// [`BackupError::DamagedBackup`] or [`BackupError::DamagedList`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Invalid(pub(crate) String);
 
 /// Why a destination's directory or bucket has failed. The text contains no secret.
 #[derive(Debug)]
@@ -60,6 +68,10 @@ pub(crate) enum StorageFault {
 }
 
 impl BackupError {
+    pub(crate) fn other(why: impl ToString) -> BackupError {
+        BackupError::Other(why.to_string())
+    }
+
     pub(crate) fn file(path: &Path, error: io::Error) -> BackupError {
         BackupError::File { path: path.to_owned(), error }
     }
@@ -80,7 +92,10 @@ impl BackupError {
             BackupError::Incomplete { .. } => "incomplete",
             BackupError::DamagedList { .. } => "damaged_list",
             BackupError::Cluster(_) => "cluster",
-            BackupError::DamagedBackup { .. } | BackupError::File { .. } | BackupError::Other(_) => "other",
+            BackupError::DamagedBackup { .. }
+            | BackupError::File { .. }
+            | BackupError::Invalid(_)
+            | BackupError::Other(_) => "other",
         }
     }
 }
@@ -91,15 +106,15 @@ impl StorageFault {
     }
 }
 
-impl From<String> for BackupError {
-    fn from(why: String) -> BackupError {
-        BackupError::Other(why)
+impl Invalid {
+    pub(crate) fn because(why: impl ToString) -> Invalid {
+        Invalid(why.to_string())
     }
 }
 
-impl From<&str> for BackupError {
-    fn from(why: &str) -> BackupError {
-        BackupError::Other(why.to_owned())
+impl From<Invalid> for String {
+    fn from(Invalid(why): Invalid) -> String {
+        why
     }
 }
 

@@ -139,11 +139,12 @@ type Replicas = BTreeMap<u16, Replica>;
 /// Returns the id of the cluster, and finds out which of its groups can be read, and where.
 async fn survey(client: &Client) -> Result<(String, Rescue<'_>, Replicas), BackupError> {
     let status: Status = client.read(STATUS_PATH).await?;
-    let cluster =
-        status.cluster_id.ok_or("the node belongs to no cluster: ask one that still has its data")?;
+    let cluster = status.cluster_id.ok_or_else(|| {
+        BackupError::other("the node belongs to no cluster: ask one that still has its data")
+    })?;
     let unreachable = status
         .groups_without_replica
-        .ok_or("the node is too old for --local: restart it with this version")?;
+        .ok_or_else(|| BackupError::other("the node is too old for --local: restart it with this version"))?;
     let leaderless = (0..GROUPS).filter(|group| !status.leaders_by_group.contains_key(group));
     let mut rescue = Rescue::after_outage(client, leaderless.collect());
     rescue.lose(unreachable, NO_REPLICA)?;

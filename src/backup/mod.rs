@@ -23,7 +23,7 @@ pub(crate) mod survey;
 pub(crate) mod take;
 pub(crate) mod walk;
 
-pub(crate) use self::error::{BackupError, StorageError, StorageFault};
+pub(crate) use self::error::{BackupError, Invalid, StorageError, StorageFault};
 
 /// The route that receives the pieces of restored conversations, and their erasures.
 pub(crate) const RESTORE_PATH: &str = "/internal/restore";

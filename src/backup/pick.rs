@@ -12,9 +12,9 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use tokio::task::coop::consume_budget;
 
-use super::BackupError;
 use super::chain::Chain;
 use super::erased::{Erased, Verdict, timestamp};
+use super::{BackupError, Invalid};
 use crate::client::missing::Missing;
 use crate::clock::now_ms;
 use crate::conversation::{
@@ -103,7 +103,7 @@ impl Selection {
                 // The conversation was erased, or became unreadable, while the backup read it.
                 current = Current::default();
             } else if excerpt.next.is_none() {
-                let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+                let id = ConversationId::parse(&excerpt.id).map_err(Invalid::because)?;
                 self.consider(&id, mem::take(&mut current), erased, &mut picks);
             }
         }
@@ -169,9 +169,9 @@ impl Selection {
 }
 
 impl Current {
-    fn read(&mut self, stored: &RestoringCommand) -> Result<(), String> {
+    fn read(&mut self, stored: &RestoringCommand) -> Result<(), Invalid> {
         let decoded = Command::decode(stored.command.clone(), FrameLocation::default());
-        let (Command { now_ms: created_ms, action, .. }, _) = decoded.map_err(|error| error.to_string())?;
+        let (Command { now_ms: created_ms, action, .. }, _) = decoded.map_err(Invalid::because)?;
         if let Action::Restore(piece) = action {
             self.saved.read(created_ms, &piece);
             self.lookahead.read(created_ms, &piece);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use bytes::Bytes;
 
 use super::erased::Verdict;
+use crate::backup::Invalid;
 use crate::backup::expiries::Expiries;
 use crate::conversation::{Action, Command, DryRun, FrameLocation, Lookahead, Replay, Restore, Saved};
 use crate::shards::{Excerpt, RestoringCommand};
@@ -45,7 +46,7 @@ impl Survey {
     /// it ends there.
     pub(crate) fn take(&mut self, Excerpt { id, commands, next }: &Excerpt) -> Option<Saved> {
         if !self.rejected.contains_key(id)
-            && let Err(why) = commands.iter().try_for_each(|stored| self.current.apply(stored))
+            && let Err(Invalid(why)) = commands.iter().try_for_each(|stored| self.current.apply(stored))
         {
             self.rejected.insert(id.clone(), why);
         }
@@ -62,15 +63,15 @@ impl Survey {
 }
 
 impl Current {
-    fn apply(&mut self, stored: &RestoringCommand) -> Result<(), String> {
+    fn apply(&mut self, stored: &RestoringCommand) -> Result<(), Invalid> {
         let command = edited(stored, |created_at_ms, piece| {
             self.lookahead.read(created_at_ms, piece);
             self.saved.read(created_at_ms, piece);
             self.replay.complete(piece, &stored.links);
         })?;
-        match self.dry_run.apply(command)? {
+        match self.dry_run.apply(command).map_err(Invalid)? {
             version if version == stored.upto => Ok(()),
-            version => Err(format!("a piece ends at version {version} instead of {}", stored.upto)),
+            version => Err(Invalid(format!("a piece ends at version {version} instead of {}", stored.upto))),
         }
     }
 }
@@ -79,9 +80,9 @@ impl Current {
 pub(crate) fn edited(
     stored: &RestoringCommand,
     edit: impl FnOnce(u64, &mut Restore),
-) -> Result<Bytes, String> {
+) -> Result<Bytes, Invalid> {
     let decoded = Command::decode(stored.command.clone(), FrameLocation::default());
-    let (mut command, _) = decoded.map_err(|error| error.to_string())?;
+    let (mut command, _) = decoded.map_err(Invalid::because)?;
     if let Action::Restore(piece) = &mut command.action {
         edit(command.now_ms, piece);
     }

@@ -101,11 +101,11 @@ impl<'a> Backup<'a> {
         only: Option<Vec<String>>,
     ) -> Result<(Walk, u64), BackupError> {
         self.fetch(only).await?;
-        let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
+        let begun_at = self.writer.begun_at().parse().map_err(BackupError::other)?;
         // Read the erasures last, so that the backup contains nothing beyond `applied`.
         let remembered = erased::remembered(self.rescue).await?;
         if let Some(until) = erased::forgotten_after(remembered.forgotten_ms, begun_at) {
-            return Err(erased::why_forgotten(&until).into());
+            return Err(BackupError::Other(erased::why_forgotten(&until)));
         }
         let Remembered { mut erasures, applied, forgotten_ms } = remembered;
         // An excerpt may have a message that was redacted before a later excerpt was read.

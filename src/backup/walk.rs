@@ -13,6 +13,7 @@ use std::ops::{AddAssign, RangeInclusive};
 use serde::{Deserialize, Serialize};
 
 use super::erased::{Erased, Erasure};
+use crate::backup::Invalid;
 use crate::client::missing::Missing;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, IdDigest};
 use crate::shards::{Cursor, Excerpt, RestoringCommand};
@@ -74,13 +75,13 @@ pub(crate) struct Walk {
 impl Walk {
     /// Checks the next excerpt and adds it to the totals. An error says why it cannot follow the previous
     /// one.
-    pub(crate) fn take(&mut self, excerpt: &Excerpt) -> Result<(), String> {
+    pub(crate) fn take(&mut self, excerpt: &Excerpt) -> Result<(), Invalid> {
         let id = &excerpt.id;
         match (&self.id, self.next) {
             (Some(current), Some(_)) if current != id => {
-                return Err(format!("{id} follows before {current} has ended"));
+                return Err(Invalid(format!("{id} follows before {current} has ended")));
             }
-            (Some(current), None) if current >= id => return Err(format!("{id} follows {current}")),
+            (Some(current), None) if current >= id => return Err(Invalid(format!("{id} follows {current}"))),
             (_, Some(_)) => {}
             (_, None) => {
                 self.upto = None;
@@ -93,15 +94,15 @@ impl Walk {
         }
         for restoring in &excerpt.commands {
             let (command, _) = Command::decode(restoring.command.clone(), FrameLocation::default())
-                .map_err(|error| format!("{id}: {error}"))?;
+                .map_err(|error| Invalid(format!("{id}: {error}")))?;
             let Command { id: of, action: Action::Restore(restore), .. } = &command else {
-                return Err(format!("{id}: a command does something else than restoring it"));
+                return Err(Invalid(format!("{id}: a command does something else than restoring it")));
             };
             if of.as_str() != id
                 || restore.after != restoring.after
                 || restore.first_version != restoring.first_version
             {
-                return Err(format!("{id}: a command does something else than restoring it"));
+                return Err(Invalid(format!("{id}: a command does something else than restoring it")));
             }
             if restoring.after.is_none() {
                 self.first_version = restoring.first_version;
@@ -110,18 +111,21 @@ impl Walk {
             // stands for.
             let mut keys = restore.keys.iter().flat_map(|keys| &keys.keys);
             if !keys.all(|(key, _)| self.keys.insert(*key)) {
-                return Err(format!(
+                return Err(Invalid(format!(
                     "{id}: an idempotency key was forgotten and used again between two excerpts"
-                ));
+                )));
             }
             if restoring.after != self.upto {
-                return Err(format!(
+                return Err(Invalid(format!(
                     "{id}: versions after {:?} follow version {:?}",
                     restoring.after, self.upto
-                ));
+                )));
             }
             if restoring.upto + 1 < restoring.first() {
-                return Err(format!("{id}: version {} follows version {:?}", restoring.upto, self.upto));
+                return Err(Invalid(format!(
+                    "{id}: version {} follows version {:?}",
+                    restoring.upto, self.upto
+                )));
             }
             self.upto = Some(restoring.upto);
         }
@@ -153,7 +157,7 @@ impl Walk {
 
     /// Checks and counts erasures, which follow all excerpts. Keeps only those that may explain why a
     /// conversation broke off, because every link of a chain repeats all erasures.
-    pub(crate) fn take_erased(&mut self, erasures: &[Erasure]) -> Result<(), String> {
+    pub(crate) fn take_erased(&mut self, erasures: &[Erasure]) -> Result<(), Invalid> {
         self.sum.erasures += erasures.len() as u64;
         let ids = self.broken_off.iter().filter_map(|(id, _)| ConversationId::parse(id).ok());
         let broken_off: HashSet<IdDigest> = ids.map(|id| id.digest()).collect();
@@ -200,13 +204,15 @@ impl Walk {
 
     /// Checks that all conversations are complete, but for erased and missing ones, and that the totals are
     /// as promised in the end block.
-    pub(crate) fn check_end(&self, promised: Sum) -> Result<(), String> {
+    pub(crate) fn check_end(&self, promised: Sum) -> Result<(), Invalid> {
         if let Some(id) = self.unexplained().next() {
-            return Err(format!("{id} is not whole"));
+            return Err(Invalid(format!("{id} is not whole")));
         }
         match &self.id {
-            Some(id) if self.next.is_some() => Err(format!("{id} is not whole")),
-            _ if promised != self.sum => Err(format!("it holds {}, but should hold {promised}", self.sum)),
+            Some(id) if self.next.is_some() => Err(Invalid(format!("{id} is not whole"))),
+            _ if promised != self.sum => {
+                Err(Invalid(format!("it holds {}, but should hold {promised}", self.sum)))
+            }
             _ => Ok(()),
         }
     }

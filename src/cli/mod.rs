@@ -30,7 +30,7 @@ use self::conversations::{
 use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, disks, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
-use crate::backup::BackupError;
+use crate::backup::{BackupError, Invalid};
 use crate::client::ClientError;
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
 use crate::{logging, server, trace, version};
@@ -227,6 +227,12 @@ impl From<ClientError> for Failed {
 impl From<BackupError> for Failed {
     fn from(error: BackupError) -> Failed {
         error.to_string().into()
+    }
+}
+
+impl From<Invalid> for Failed {
+    fn from(Invalid(why): Invalid) -> Failed {
+        why.into()
     }
 }
 

@@ -9,15 +9,19 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::responses::parse;
-use super::{ATTEMPTS_APART, Client};
+use super::{ATTEMPTS_APART, Client, ClientError};
 use crate::text::on_one_line;
 
 pub(crate) const STATUS_PATH: &str = "/v1/cluster";
 
 /// The ID of the node's cluster.
-pub(crate) async fn cluster_id(client: &Client) -> Result<String, String> {
+pub(crate) async fn cluster_id(client: &Client) -> Result<String, ClientError> {
     let status: serde_json::Value = client.read(STATUS_PATH).await?;
-    Ok(status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet")?.to_owned())
+    Ok(status["cluster_id"].as_str().ok_or_else(no_cluster)?.to_owned())
+}
+
+pub(crate) fn no_cluster() -> ClientError {
+    ClientError::Outage("the node belongs to no cluster yet".to_owned())
 }
 
 /// How long a loss of quorum is tolerated, since a node that has just started needs a moment to connect to

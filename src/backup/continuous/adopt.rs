@@ -39,13 +39,16 @@ async fn check_restored(
     destination: &Destination,
     scratch: &Scratch,
 ) -> Result<(), BackupError> {
-    let unreadable =
-        |why: BackupError| format!("{why}. Add --force to skip the comparison with the newest backup");
+    let unreadable = |why: BackupError| {
+        BackupError::Other(format!("{why}. Add --force to skip the comparison with the newest backup"))
+    };
     let catalog = destination.list_used().await?;
     let Some(newest) = catalog.newest_restorable().or_else(|| catalog.backups().next_back()) else {
         return Ok(());
     };
-    let files = catalog.chain(&newest).ok_or_else(|| unreadable("a file of the chain is missing".into()))?;
+    let files = catalog
+        .chain(&newest)
+        .ok_or_else(|| unreadable(BackupError::other("a file of the chain is missing")))?;
     let versions = versions(client).await?;
     let mut erased = Erased::default();
     // The cluster's erasures include the destination's, which a restore passes on.
@@ -59,7 +62,7 @@ async fn check_restored(
         // Lets the caller notice a signal.
         consume_budget().await;
         let (Some(saved), Some(last)) = (survey.take(&excerpt), excerpt.commands.last()) else { continue };
-        let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+        let id = ConversationId::parse(&excerpt.id).map_err(BackupError::other)?;
         let is_restored = versions.get(&excerpt.id).is_some_and(|version| *version >= last.upto);
         if !is_restored && !erased.has(&id, saved.first_version) && !survey.expired.contains(&excerpt.id) {
             lacking.push(excerpt.id);
@@ -73,14 +76,13 @@ async fn check_restored(
             .iter()
             .for_each(|id| client.report(&on_one_line(&format!("{id}: it is missing or incomplete"))));
     }
-    Err(format!(
+    Err(BackupError::Other(format!(
         "the cluster lacks {} conversations of backup {} in whole or in part, such as {}: finish the restore \
          first. If you have restored an earlier state on purpose, add --force",
         lacking.len(),
         newest.number,
         on_one_line(example)
-    )
-    .into())
+    )))
 }
 
 /// Returns the version of each conversation in the cluster, by its ID.

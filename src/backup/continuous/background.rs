@@ -38,7 +38,7 @@ impl Background {
                 runtime.block_on(async {
                     tokio::select! {
                         biased;
-                        () = waiting.closed() => Err("interrupted".into()),
+                        () = waiting.closed() => Err(BackupError::other("interrupted")),
                         outcome = runner.round(&client, mode) => outcome,
                     }
                 })
@@ -69,5 +69,5 @@ impl Drop for Background {
 }
 
 fn cannot_start(error: io::Error) -> BackupError {
-    format!("the full backup cannot be started: {error}").into()
+    BackupError::Other(format!("the full backup cannot be started: {error}"))
 }

@@ -21,7 +21,7 @@ use super::super::inventory::{Entry, Inventory};
 use super::catalog::Catalog;
 use super::destination::Destination;
 use super::name::{Kind, Name, random_id};
-use crate::backup::BackupError;
+use crate::backup::{BackupError, Invalid};
 use crate::client::rescue::Rescue;
 use crate::conversation::RestoredErasure;
 
@@ -63,7 +63,7 @@ fn download(
     stream::iter(lists).map(read).buffered(CONCURRENCY)
 }
 
-fn damaged(list: &Name, why: String) -> BackupError {
+fn damaged(list: &Name, why: Invalid) -> BackupError {
     BackupError::DamagedList { list: list.to_string(), why }
 }
 
@@ -113,7 +113,7 @@ impl Ledger {
         Ok(problems)
     }
 
-    fn add(&mut self, name: Name, bytes: Vec<u8>) -> Result<(), String> {
+    fn add(&mut self, name: Name, bytes: Vec<u8>) -> Result<(), Invalid> {
         let list = List::parse(bytes)?;
         self.withdrawals.add(&list)?;
         for (erasure, group) in set_of(&list.erasures)? {
@@ -166,6 +166,6 @@ impl Ledger {
     }
 }
 
-pub(super) fn set_of(erasures: &[Erasure]) -> Result<ErasureSet, String> {
+pub(super) fn set_of(erasures: &[Erasure]) -> Result<ErasureSet, Invalid> {
     erasures.iter().map(|erasure| Ok((erasure.restored()?, erasure.group))).collect()
 }

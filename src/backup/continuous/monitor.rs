@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::catalog::Catalog;
 use super::name::Name;
+use crate::backup::BackupError;
 use crate::listener;
 use crate::metrics::BackupMetrics;
 
@@ -77,8 +78,11 @@ impl Monitor {
     }
 
     /// Serves the endpoints until the process ends. Returns the bound address.
-    pub(crate) async fn serve(&self, address: SocketAddr) -> Result<SocketAddr, String> {
-        self.clone().spawn(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))
+    pub(crate) async fn serve(&self, address: SocketAddr) -> Result<SocketAddr, BackupError> {
+        self.clone()
+            .spawn(address)
+            .await
+            .map_err(|error| BackupError::Other(format!("cannot listen on {address}: {error}")))
     }
 
     /// Serves on a thread of its own, because a round blocks its thread while it waits for a disk.

@@ -165,7 +165,7 @@ impl Runner {
         let draft = self.take(&rescue, &catalog, cluster, mode).await?;
         // Requests are retried, so an empty cluster at the same address may have served the later ones.
         if identify(client).await? != cluster {
-            return Err("the cluster was replaced during the backup, which is discarded".into());
+            return Err(BackupError::other("the cluster was replaced during the backup, which is discarded"));
         }
         self.store(&rescue, &draft, mode).await
     }
@@ -190,7 +190,7 @@ impl Runner {
         mode: Mode,
     ) -> Result<Draft, BackupError> {
         let mut header = Header::new(&format!("{cluster:032x}"));
-        let time: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
+        let time: Timestamp = header.begun_at.parse().map_err(BackupError::other)?;
         let wants_full = match mode {
             Mode::Regular { .. } => self.is_full_due(catalog, time),
             Mode::Incremental { .. } => false,
@@ -304,7 +304,9 @@ impl Runner {
         catalog: &mut Catalog,
         obsolete: &[Name],
     ) -> Result<usize, BackupError> {
-        let chain = catalog.chain(&draft.name).ok_or("a file of the chain was deleted during the backup")?;
+        let chain = catalog
+            .chain(&draft.name)
+            .ok_or_else(|| BackupError::other("a file of the chain was deleted during the backup"))?;
         let mut reader = Reader::open(&draft.path)?;
         let inventory = reader.inventory()?;
         let mut remembered = ErasureSet::new();
@@ -371,6 +373,6 @@ async fn identify(client: &Client) -> Result<u128, BackupError> {
     if let Some(node) = status.nodes.iter().find(|node| node.protocol.1 > PROTOCOLS.1) {
         return Err(BackupError::NewerRelease { node: node.name.clone() });
     }
-    let cluster = status.cluster_id.ok_or("the node belongs to no cluster yet")?;
-    Ok(uuid::Uuid::parse_str(&cluster).map_err(|error| error.to_string())?.as_u128())
+    let cluster = status.cluster_id.ok_or_else(quorum::no_cluster)?;
+    Ok(uuid::Uuid::parse_str(&cluster).map_err(BackupError::other)?.as_u128())
 }

@@ -25,11 +25,10 @@ pub(crate) struct Scratch {
 impl Scratch {
     pub(crate) fn create(parent: &Path) -> Result<Scratch, BackupError> {
         Scratch::try_create(parent).map_err(|error| {
-            format!(
+            BackupError::Other(format!(
                 "the scratch directory {} cannot be used: {error}. Name another with --scratch",
                 parent.display()
-            )
-            .into()
+            ))
         })
     }
 

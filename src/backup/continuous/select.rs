@@ -12,24 +12,19 @@ pub(crate) enum At {
     Time(Timestamp),
 }
 
-/// Returns the backup at a number or a time, or by default the owner's newest complete one. The error
-/// describes the backup that was not found.
-pub(crate) fn select(catalog: &Catalog, at: Option<At>) -> Result<Name, String> {
+/// Returns the backup at a number or a time, or by default the owner's newest complete one.
+pub(crate) fn select(catalog: &Catalog, at: Option<At>) -> Option<Name> {
     match at {
-        None => catalog.complete_of_owner().next_back().ok_or_else(|| "complete backup".to_owned()),
+        None => catalog.complete_of_owner().next_back(),
         Some(At::Number(number)) => {
             // Two runners may have used the number. Prefer a complete backup, then the owner's, then the last
             // in the catalog, as without `--at`.
             let numbered = catalog.backups().filter(|name| name.number == number);
-            let best = numbered
-                .max_by_key(|name| (name.is_complete_backup(), Some(name.cluster) == catalog.owner()));
-            best.ok_or_else(|| format!("backup {number}"))
+            numbered.max_by_key(|name| (name.is_complete_backup(), Some(name.cluster) == catalog.owner()))
         }
         Some(At::Time(time)) => {
             let earlier = catalog.backups().filter(|name| name.is_complete_backup() && name.time <= time);
-            earlier
-                .max_by_key(|name| name.time)
-                .ok_or_else(|| format!("complete backup that began by {time}"))
+            earlier.max_by_key(|name| name.time)
         }
     }
 }

@@ -13,13 +13,13 @@ use super::catalog::Catalog;
 use super::destination::Destination;
 use super::name::{Kind, Name};
 use super::scratch::Scratch;
-use crate::backup::BackupError;
 use crate::backup::chain::Link;
 use crate::backup::erased::Erased;
 use crate::backup::erased::list::List;
 use crate::backup::expiries::Expiries;
 use crate::backup::file::Reader;
 use crate::backup::survey::Survey;
+use crate::backup::{BackupError, Invalid};
 use crate::progress;
 
 /// The ID in the header of each backup that was read, by the ID in its name.
@@ -32,7 +32,7 @@ pub(crate) async fn find_damage(
     catalog: &Catalog,
     names: &[Name],
     mut scratch: Scratch,
-) -> Result<Vec<(Name, String)>, BackupError> {
+) -> Result<Vec<(Name, Invalid)>, BackupError> {
     let bar = progress::bytes("verifying", names.iter().map(|name| catalog.size(name)).sum());
     let mut damaged = Vec::new();
     let mut header_ids = HeaderIds::new();
@@ -60,26 +60,27 @@ pub(crate) async fn find_damage(
     Ok(damaged)
 }
 
-fn check_list(bytes: Vec<u8>) -> Result<(), String> {
+fn check_list(bytes: Vec<u8>) -> Result<(), Invalid> {
     Erased::default().add_list("the list".to_owned(), List::parse(bytes)?)
 }
 
-async fn check_backup(name: &Name, path: &Path, header_ids: &mut HeaderIds) -> Result<(), String> {
+async fn check_backup(name: &Name, path: &Path, header_ids: &mut HeaderIds) -> Result<(), Invalid> {
     // The path is that of a temporary copy, which means nothing to the operator.
-    let reason = |error: BackupError| error.to_string().replace(&format!("{}: ", path.display()), "");
+    let reason =
+        |error: BackupError| Invalid(error.to_string().replace(&format!("{}: ", path.display()), ""));
     let header = Reader::open(path).map_err(reason)?.header().clone();
     // A parent that is missing or unreadable has its own entry in the result.
     let previous = header.previous.map(|previous| previous.id);
     let expected = name.parent.and_then(|parent| header_ids.get(&parent).copied().or(previous));
     if previous != expected {
-        return Err("it does not follow the backup that its name says".to_owned());
+        return Err(Invalid::because("it does not follow the backup that its name says"));
     }
     header_ids.insert(name.id, header.id);
 
     let rejected = rejected_in(path).await.map_err(reason)?;
     match rejected.first_key_value() {
         Some((id, why)) => {
-            Err(format!("{} conversations cannot be restored, such as {id}: {why}", rejected.len()))
+            Err(Invalid(format!("{} conversations cannot be restored, such as {id}: {why}", rejected.len())))
         }
         None => Ok(()),
     }

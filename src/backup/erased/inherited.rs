@@ -46,10 +46,11 @@ impl Erased {
             .map(async |entry| client.patiently(Method::POST, RESTORE_PATH, entry.encode()).await.map(drop));
         let result = sent.buffer_unordered(CONCURRENCY).try_collect::<()>().await;
         match result {
-            Err(ClientError::Rejected { said, .. }) if said.contains(UNKNOWN_FORMAT) => Err(format!(
-                "the server is older than this program, so use its own `fastpaca restore`: {said}"
-            )
-            .into()),
+            Err(ClientError::Rejected { said, .. }) if said.contains(UNKNOWN_FORMAT) => {
+                Err(BackupError::Other(format!(
+                    "the server is older than this program, so use its own `fastpaca restore`: {said}"
+                )))
+            }
             result => Ok(result?),
         }
     }

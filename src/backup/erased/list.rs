@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::super::file::Header;
 use super::withdrawn::Decision;
 use super::{Erasure, ErasureSet, Remembered, forgotten_after, lines, parse, remembered};
-use crate::backup::BackupError;
+use crate::backup::{BackupError, Invalid};
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
 use crate::client::{Client, quorum};
@@ -122,19 +122,24 @@ impl List {
         }
     }
 
-    pub(super) fn read(path: &Path) -> Result<List, String> {
-        List::parse(fs::read(path).map_err(|error| error.to_string())?)
+    pub(super) fn read(path: &Path) -> Result<List, Invalid> {
+        List::parse(fs::read(path).map_err(Invalid::because)?)
     }
 
-    pub(crate) fn parse(bytes: Vec<u8>) -> Result<List, String> {
-        let text = text::with_line_feeds(&text::decode(bytes).map_err(|error| error.to_string())?);
+    pub(crate) fn parse(bytes: Vec<u8>) -> Result<List, Invalid> {
+        let text = text::with_line_feeds(&text::decode(bytes).map_err(Invalid::because)?);
         let lines = text.trim_end();
         let (lines, last) = lines.rsplit_once('\n').unwrap_or(("", lines));
-        let end: End = serde_json::from_str(last)
-            .map_err(|_| "it is cut off, or was not written by `fastpaca erasures --since`".to_owned())?;
+        let end: End = serde_json::from_str(last).map_err(|_| {
+            Invalid::because("it is cut off, or was not written by `fastpaca erasures --since`")
+        })?;
         let erasures = parse(lines)?;
         if erasures.len() != end.erasures {
-            return Err(format!("it has {} erasures, but should have {}", erasures.len(), end.erasures));
+            return Err(Invalid(format!(
+                "it has {} erasures, but should have {}",
+                erasures.len(),
+                end.erasures
+            )));
         }
         Ok(List { erasures, end })
     }

@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::reach::{Erased, Verdict};
 pub(crate) use self::undone::Restored;
-use crate::backup::BackupError;
+use crate::backup::{BackupError, Invalid};
 use crate::client::ClientError;
 use crate::client::rescue::Rescue;
 use crate::client::responses;
@@ -86,9 +86,9 @@ impl Erasure {
         (!record.is_repeated_event()).then(|| Erasure::new(Some(group), &erasure))
     }
 
-    fn id(&self) -> Result<IdDigest, String> {
+    fn id(&self) -> Result<IdDigest, Invalid> {
         let digest = u128::from_str_radix(&self.digest, 16);
-        Ok(digest.map_err(|_| format!("{:?} is no digest", self.digest))?.to_be_bytes())
+        Ok(digest.map_err(|_| Invalid(format!("{:?} is no digest", self.digest)))?.to_be_bytes())
     }
 
     /// Makes a restore repeat this redaction if the redaction's version is among the `saved` versions of its
@@ -97,7 +97,7 @@ impl Erasure {
     pub(crate) fn repeat_within<'a>(
         &mut self,
         saved: impl FnOnce(&IdDigest) -> Option<&'a RangeInclusive<u64>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Invalid> {
         if self.seq.is_some()
             && self.identity.is_none()
             && let Some(saved) = saved(&self.id()?).filter(|saved| saved.contains(&self.below_version))
@@ -107,8 +107,9 @@ impl Erasure {
         Ok(())
     }
 
-    pub(crate) fn restored(&self) -> Result<RestoredErasure, String> {
-        let at: Timestamp = self.erased_at.parse().map_err(|_| format!("{:?} is no time", self.erased_at))?;
+    pub(crate) fn restored(&self) -> Result<RestoredErasure, Invalid> {
+        let at: Timestamp =
+            self.erased_at.parse().map_err(|_| Invalid(format!("{:?} is no time", self.erased_at)))?;
         Ok(RestoredErasure {
             id: self.id()?,
             seq: self.seq.unwrap_or(0),
@@ -206,8 +207,9 @@ pub(crate) fn lines(erasures: &[Erasure]) -> String {
 }
 
 /// Parses erasures from lines of JSON.
-pub(crate) fn parse(lines: &str) -> Result<Vec<Erasure>, String> {
-    let erasure =
-        |line| serde_json::from_str(line).map_err(|error| format!("{line:?} is no erasure: {error}"));
+pub(crate) fn parse(lines: &str) -> Result<Vec<Erasure>, Invalid> {
+    let erasure = |line| {
+        serde_json::from_str(line).map_err(|error| Invalid(format!("{line:?} is no erasure: {error}")))
+    };
     lines.lines().map(erasure).collect()
 }

@@ -19,7 +19,7 @@ use super::list::{End, List};
 use super::withdrawn::Withdrawals;
 use super::{Applied, CONCURRENCY, Erasure, ErasureSet, milliseconds, of_group};
 use crate::archive::ArchivedErasure;
-use crate::backup::BackupError;
+use crate::backup::{BackupError, Invalid};
 use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::conversation::{ConversationId, ERASURES_KEPT_MS, Identity, Likeness, RestoredErasure, Saved};
@@ -128,16 +128,16 @@ impl Erased {
         let mut erased = Erased::default();
         for file in files.iter().map(AsRef::as_ref) {
             let name = file.display().to_string();
-            let list = List::read(file).map_err(|error| format!("{name}: {error}"))?;
+            let list = List::read(file).map_err(|error| Invalid(format!("{name}: {error}")))?;
             erased.add_list(name, list)?;
         }
         Ok(erased)
     }
 
     /// Adds the erasures of a list.
-    pub(crate) fn add_list(&mut self, name: String, list: List) -> Result<(), String> {
+    pub(crate) fn add_list(&mut self, name: String, list: List) -> Result<(), Invalid> {
         let added = self.withdrawals.add(&list).and_then(|()| self.add(&list.erasures, &Source::list(&name)));
-        added.map_err(|error| format!("{name}: {error}"))?;
+        added.map_err(|error| Invalid(format!("{name}: {error}")))?;
         if list.end.decision.is_some() {
             self.entries.retain(|erasure, entry| !entry.source.has_withdrawn(erasure, &self.withdrawals));
         } else {
@@ -160,7 +160,7 @@ impl Erased {
     }
 
     /// Adds the erasures at the end of a backup.
-    pub(crate) fn add_saved(&mut self, erasures: &[Erasure]) -> Result<(), String> {
+    pub(crate) fn add_saved(&mut self, erasures: &[Erasure]) -> Result<(), Invalid> {
         self.add(erasures, &Source::Backup)
     }
 
@@ -181,7 +181,7 @@ impl Erased {
         let page = of_group(get, group, self.read_upto.get(&group).copied().unwrap_or(0)).await?;
         self.read_upto.extend(page.next.map(|next| (group, next)));
         self.add(&page.erasures, &Source::Target)
-            .map_err(|why| ClientError::Unreadable { what: "/internal/erasures".to_owned(), why })
+            .map_err(|Invalid(why)| ClientError::Unreadable { what: "/internal/erasures".to_owned(), why })
     }
 
     /// Adds the erasures of an archive that is being restored. An archive cannot tell which erasures it has
@@ -217,7 +217,7 @@ impl Erased {
         );
     }
 
-    fn add(&mut self, erasures: &[Erasure], source: &Source) -> Result<(), String> {
+    fn add(&mut self, erasures: &[Erasure], source: &Source) -> Result<(), Invalid> {
         for erasure in erasures {
             let source = erasure.list.as_deref().map_or_else(|| source.clone(), Source::list);
             self.insert(erasure.restored()?, erasure.group, source);

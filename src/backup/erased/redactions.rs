@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::milliseconds;
 use super::reach::{Entry, Erased, Source};
+use crate::backup::BackupError;
 use crate::client::{Client, ClientError, path_of};
 use crate::conversation::{ConversationId, RestoredErasure};
 use crate::text::on_one_line;
@@ -56,7 +57,7 @@ impl Erased {
         client: &Client,
         id: &ConversationId,
         version: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), BackupError> {
         let path = path_of(id.as_str());
         let about = |error: ClientError| error.about(id.as_str());
         let Plan { identified, doubted, doubted_lists, queued, unexpected, done } =
@@ -67,11 +68,11 @@ impl Erased {
         }
         let described: Value = client.read(&path).await.map_err(about)?;
         if described["version"].as_u64().is_none_or(|current| current > version + done) {
-            return Err(format!(
+            return Err(BackupError::Other(format!(
                 "{id}: it was written to since it was restored, so events {:?} may be others than those that \
                  were erased: look at them, and erase them by hand",
                 [seqs, unexpected].concat()
-            ));
+            )));
         }
         if !identified.is_empty() {
             client.report(&on_one_line(&format!("{id}: events {identified:?} are redacted again")));

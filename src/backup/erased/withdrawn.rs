@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::list::List;
 use super::{Erasure, ErasureSet};
+use crate::backup::Invalid;
 use crate::conversation::RestoredErasure;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -39,7 +40,7 @@ struct Decided {
 
 impl Withdrawals {
     /// Adds the decision of a list, if the list has one.
-    pub(crate) fn add(&mut self, list: &List) -> Result<(), String> {
+    pub(crate) fn add(&mut self, list: &List) -> Result<(), Invalid> {
         let Some(Decision { number, withdrawn }) = &list.end.decision else { return Ok(()) };
         for (erasures, applies) in [(withdrawn, false), (&list.erasures, true)] {
             for erasure in erasures {

@@ -33,7 +33,7 @@ use super::erased::{self, Applied, Erased, Erasure};
 use super::inventory::{Entry, Inventory};
 use super::local::Gaps;
 use super::walk::{Sum, Walk};
-use crate::backup::BackupError;
+use crate::backup::{BackupError, Invalid};
 use crate::client::missing::Missing;
 use crate::files;
 use crate::shards::Excerpt;
@@ -169,7 +169,7 @@ impl Writer {
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(format!("{}: another backup is writing it", path.display()).into());
+                return Err(BackupError::Other(format!("{}: another backup is writing it", path.display())));
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
@@ -197,7 +197,7 @@ impl Writer {
 
     /// Adds an encoded excerpt.
     pub(crate) fn add(&mut self, excerpt: &[u8]) -> Result<(), BackupError> {
-        let len = u32::try_from(excerpt.len()).map_err(|_| "an excerpt is too long".to_owned())?;
+        let len = u32::try_from(excerpt.len()).map_err(|_| BackupError::other("an excerpt is too long"))?;
         self.waiting.extend_from_slice(&len.to_le_bytes());
         self.waiting.extend_from_slice(excerpt);
         if self.waiting.len() >= BLOCK_BYTES { self.flush() } else { Ok(()) }
@@ -249,7 +249,7 @@ impl Writer {
         let mut head = [0; HEAD_BYTES];
         head[0] = kind;
         let [stored, raw_len] = [payload.len(), raw_len].map(|len| u32::try_from(len).map(u32::to_le_bytes));
-        let too_long = |_| "a block is too long".to_owned();
+        let too_long = |_| BackupError::other("a block is too long");
         head[4..8].copy_from_slice(&stored.map_err(too_long)?);
         head[8..12].copy_from_slice(&raw_len.map_err(too_long)?);
         let digest = digest(self.id, self.offset, &head[..16], payload);
@@ -282,12 +282,16 @@ fn digest(id: u128, offset: u64, head: &[u8], payload: &[u8]) -> u128 {
 /// `None` if it must begin again.
 fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, String, u64)>, BackupError> {
     let begun = Reader::open(path);
-    let mut reader = begun.map_err(|why| format!("{why}; it is left as it is: move it away"))?;
+    let mut reader =
+        begun.map_err(|why| BackupError::Other(format!("{why}; it is left as it is: move it away")))?;
     let is_incremental = ours.previous.is_some();
     let theirs = &reader.header.cluster_id;
     let ours = &ours.cluster_id;
     if theirs != ours {
-        return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()).into());
+        return Err(BackupError::Other(format!(
+            "{}: begun of cluster {theirs}, not of {ours}",
+            path.display()
+        )));
     }
     // An interrupted incremental backup begins again. Its inventory lists conversations by digest and not by
     // ID, so the file does not show which conversations remain to be read.
@@ -295,9 +299,10 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
         return Ok(None);
     }
     if is_incremental {
-        return Err(
-            format!("{}: a full backup was begun there: resume it, or move it away", path.display()).into()
-        );
+        return Err(BackupError::Other(format!(
+            "{}: a full backup was begun there: resume it, or move it away",
+            path.display()
+        )));
     }
     let mut offset = reader.offset;
     let mut reading = Walk::default();
@@ -338,10 +343,10 @@ impl Reader {
         let mut reader = Reader { file, path: path.to_owned(), header: nothing, id: 0, offset: 0, size };
         let mut magic = [0; MAGIC.len()];
         if reader.file.read_exact(&mut magic).is_err() || &magic != MAGIC {
-            return Err(format!("{}: this is no backup", path.display()).into());
+            return Err(BackupError::Other(format!("{}: this is no backup", path.display())));
         }
         reader.offset = MAGIC.len() as u64;
-        let (kind, raw) = reader.checked_block().map_err(|why| reader.damaged(MAGIC.len() as u64, &why))?;
+        let (kind, raw) = reader.checked_block().map_err(|why| reader.damaged(MAGIC.len() as u64, why))?;
         let header: Option<Header> = serde_json::from_slice(&raw).ok();
         match header {
             Some(header) if kind == START && (1..=FORMAT_INCREMENTAL).contains(&header.format) => {
@@ -349,14 +354,13 @@ impl Reader {
                 reader.header = header;
                 Ok(reader)
             }
-            Some(header) if kind == START => Err(format!(
+            Some(header) if kind == START => Err(BackupError::Other(format!(
                 "{}: written by {} in format {}, which this version does not know",
                 path.display(),
                 header.written_by,
                 header.format
-            )
-            .into()),
-            _ => Err(reader.damaged(MAGIC.len() as u64, "the header cannot be read")),
+            ))),
+            _ => Err(reader.damaged(MAGIC.len() as u64, Invalid::because("the header cannot be read"))),
         }
     }
 
@@ -371,9 +375,10 @@ impl Reader {
     pub(crate) fn check_cluster(&self, cluster: &str) -> Result<(), BackupError> {
         match &self.header.cluster_id {
             other if other == cluster => Ok(()),
-            other => {
-                Err(format!("{}: a backup of cluster {other}, not of {cluster}", self.path.display()).into())
-            }
+            other => Err(BackupError::Other(format!(
+                "{}: a backup of cluster {other}, not of {cluster}",
+                self.path.display()
+            ))),
         }
     }
 
@@ -384,15 +389,19 @@ impl Reader {
                 Some(_) => "it was taken with --local",
                 None => "an older version wrote it or ran on a node of the cluster, or it was salvaged",
             };
-            return Err(format!("{}: no backup can follow it, because {why}", self.path.display()).into());
+            return Err(BackupError::Other(format!(
+                "{}: no backup can follow it, because {why}",
+                self.path.display()
+            )));
         };
         let mut entries = Vec::new();
         while entries.len() < count {
             let begin = self.offset;
             let frame = self.head().and_then(|head| self.payload(&head));
-            let frame = frame.map_err(|why| self.damaged(begin, &why))?;
+            let frame = frame.map_err(|why| self.damaged(begin, why))?;
             let contents = frame.strip_prefix(&SKIPPABLE).and_then(|rest| rest.get(size_of::<u32>()..));
-            let contents = contents.ok_or_else(|| self.damaged(begin, "the inventory is cut off"))?;
+            let contents =
+                contents.ok_or_else(|| self.damaged(begin, Invalid::because("the inventory is cut off")))?;
             entries.extend_from_slice(contents.as_chunks().0);
         }
         Ok(Inventory(entries))
@@ -402,17 +411,19 @@ impl Reader {
     pub(crate) fn check_complete(mut self) -> Result<(), BackupError> {
         loop {
             let begin = self.offset;
-            let kind = self.pass_block().map_err(|why| self.damaged(begin, &why))?;
+            let kind = self.pass_block().map_err(|why| self.damaged(begin, why))?;
             match kind {
-                MISSING => return Err(format!("{}: it is incomplete", self.path.display()).into()),
+                MISSING => {
+                    return Err(BackupError::Other(format!("{}: it is incomplete", self.path.display())));
+                }
                 END if self.offset == self.size => return Ok(()),
-                END => return Err(self.damaged(begin, AFTER_THE_END)),
+                END => return Err(self.damaged(begin, Invalid::because(AFTER_THE_END))),
                 _ => {}
             }
         }
     }
 
-    fn pass_block(&mut self) -> Result<u8, String> {
+    fn pass_block(&mut self) -> Result<u8, Invalid> {
         let head = self.head()?;
         if head[0] == DATA && self.size > CHECKED_BYTES_MAX {
             self.skip_payload(&head)?;
@@ -441,18 +452,25 @@ impl Reader {
 
     /// Reads the end block, once [`Self::next_erased`] has returned `None`.
     pub(crate) fn end(mut self) -> Result<End, BackupError> {
-        Ok(serde_json::from_slice(&self.checked_block()?.1).map_err(|error| error.to_string())?)
+        let begin = self.offset;
+        let end =
+            self.checked_block().and_then(|(_, raw)| serde_json::from_slice(&raw).map_err(Invalid::because));
+        end.map_err(|why| self.damaged(begin, why))
     }
 
     /// Returns the erasures of the next erased block. Skips other blocks, and stops before the end block.
     pub(crate) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, BackupError> {
+        self.find_erased().map_err(|why| self.damaged(self.offset, why))
+    }
+
+    fn find_erased(&mut self) -> Result<Option<Vec<Erasure>>, Invalid> {
         loop {
             let head = self.head()?;
             if ![END, ERASED].contains(&head[0]) {
                 self.skip_payload(&head)?;
                 continue;
             }
-            self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(|error| error.to_string())?;
+            self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(Invalid::because)?;
             return if head[0] == END { Ok(None) } else { Ok(Some(erasures(&self.checked_block()?.1)?)) };
         }
     }
@@ -470,10 +488,10 @@ impl Reader {
         if !matches!(read, Ok(Some(_))) {
             self.offset = begin;
         }
-        read.map_err(|why| self.damaged(begin, &why))
+        read.map_err(|why| self.damaged(begin, why))
     }
 
-    fn contents(&mut self, walk: &mut Walk) -> Result<Option<Vec<Excerpt>>, String> {
+    fn contents(&mut self, walk: &mut Walk) -> Result<Option<Vec<Excerpt>>, Invalid> {
         match self.checked_block()? {
             (DATA, raw) => {
                 let excerpts = excerpts(&raw)?;
@@ -485,7 +503,7 @@ impl Reader {
                 Ok(Some(Vec::new()))
             }
             (MISSING, raw) => {
-                walk.take_missing(serde_json::from_slice(&raw).map_err(|error| error.to_string())?);
+                walk.take_missing(serde_json::from_slice(&raw).map_err(Invalid::because)?);
                 Ok(Some(Vec::new()))
             }
             (END, raw) => {
@@ -493,57 +511,57 @@ impl Reader {
                 if let Some(gaps) = self.header.local.as_ref().filter(|_| walk.missing().is_empty()) {
                     walk.take_missing(gaps.missing());
                 }
-                let end: End = serde_json::from_slice(&raw).map_err(|error| error.to_string())?;
+                let end: End = serde_json::from_slice(&raw).map_err(Invalid::because)?;
                 walk.check_end(end.sum)?;
                 if self.offset != self.size {
-                    return Err(AFTER_THE_END.to_owned());
+                    return Err(Invalid::because(AFTER_THE_END));
                 }
                 Ok(None)
             }
-            (kind, _) => Err(format!("a block of unknown kind {kind}")),
+            (kind, _) => Err(Invalid(format!("a block of unknown kind {kind}"))),
         }
     }
 
-    fn checked_block(&mut self) -> Result<(u8, Vec<u8>), String> {
+    fn checked_block(&mut self) -> Result<(u8, Vec<u8>), Invalid> {
         let head = self.head()?;
         let raw = zstd::bulk::decompress(&self.payload(&head)?, length(&head, RAW) as usize);
-        Ok((head[0], raw.map_err(|error| error.to_string())?))
+        Ok((head[0], raw.map_err(Invalid::because)?))
     }
 
     /// Reads the head of the next block. `offset` moves on only with its payload.
-    fn head(&mut self) -> Result<[u8; HEAD_BYTES], String> {
+    fn head(&mut self) -> Result<[u8; HEAD_BYTES], Invalid> {
         let left = self.size.saturating_sub(self.offset);
         if left == 0 {
-            return Err("the file ends without the end of the backup".to_owned());
+            return Err(Invalid::because("the file ends without the end of the backup"));
         }
         let mut head = [0; HEAD_BYTES];
-        self.file.read_exact(&mut head).map_err(|_| CUT_OFF)?;
+        self.file.read_exact(&mut head).map_err(|_| Invalid::because(CUT_OFF))?;
         // The digest has not been checked yet, so the length is trusted only up to the end of the file.
         if HEAD_BYTES as u64 + u64::from(length(&head, STORED)) > left {
-            return Err(format!("{CUT_OFF}, or the block is damaged"));
+            return Err(Invalid(format!("{CUT_OFF}, or the block is damaged")));
         }
         Ok(head)
     }
 
     /// Reads the stored bytes of a block, and checks its digest.
-    fn payload(&mut self, head: &[u8; HEAD_BYTES]) -> Result<Vec<u8>, String> {
+    fn payload(&mut self, head: &[u8; HEAD_BYTES]) -> Result<Vec<u8>, Invalid> {
         let mut payload = vec![0; length(head, STORED) as usize];
-        self.file.read_exact(&mut payload).map_err(|_| CUT_OFF)?;
+        self.file.read_exact(&mut payload).map_err(|_| Invalid::because(CUT_OFF))?;
         if digest(self.id, self.offset, &head[..16], &payload).to_le_bytes() != head[16..] {
-            return Err("the block is damaged".to_owned());
+            return Err(Invalid::because("the block is damaged"));
         }
         self.offset += (HEAD_BYTES + payload.len()) as u64;
         Ok(payload)
     }
 
-    fn skip_payload(&mut self, head: &[u8; HEAD_BYTES]) -> Result<(), String> {
+    fn skip_payload(&mut self, head: &[u8; HEAD_BYTES]) -> Result<(), Invalid> {
         let stored = length(head, STORED);
         self.offset += HEAD_BYTES as u64 + u64::from(stored);
-        self.file.seek_relative(stored.into()).map_err(|error| error.to_string())
+        self.file.seek_relative(stored.into()).map_err(Invalid::because)
     }
 
-    fn damaged(&self, offset: u64, why: &str) -> BackupError {
-        BackupError::DamagedBackup { path: self.path.clone(), offset, why: why.to_owned() }
+    fn damaged(&self, offset: u64, why: Invalid) -> BackupError {
+        BackupError::DamagedBackup { path: self.path.clone(), offset, why }
     }
 }
 
@@ -551,19 +569,20 @@ fn length(head: &[u8; HEAD_BYTES], at: usize) -> u32 {
     u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]])
 }
 
-fn erasures(raw: &[u8]) -> Result<Vec<Erasure>, String> {
-    erased::parse(std::str::from_utf8(raw).map_err(|error| error.to_string())?)
+fn erasures(raw: &[u8]) -> Result<Vec<Erasure>, Invalid> {
+    erased::parse(std::str::from_utf8(raw).map_err(Invalid::because)?)
 }
 
-fn excerpts(mut raw: &[u8]) -> Result<Vec<Excerpt>, String> {
+fn excerpts(mut raw: &[u8]) -> Result<Vec<Excerpt>, Invalid> {
+    let cut_off = || Invalid::because("an excerpt is cut off");
     let mut excerpts = Vec::new();
     while let Some((len, rest)) = raw.split_first_chunk() {
         let len = u32::from_le_bytes(*len) as usize;
-        let (excerpt, rest) = rest.split_at_checked(len).ok_or("an excerpt is cut off")?;
-        excerpts.push(Excerpt::decode(excerpt)?);
+        let (excerpt, rest) = rest.split_at_checked(len).ok_or_else(cut_off)?;
+        excerpts.push(Excerpt::decode(excerpt).map_err(Invalid)?);
         raw = rest;
     }
-    if raw.is_empty() { Ok(excerpts) } else { Err("an excerpt is cut off".to_owned()) }
+    if raw.is_empty() { Ok(excerpts) } else { Err(cut_off()) }
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ fn a_backup_interrupted_within_keys_resumes_before_them() {
     assert_eq!((walk.position(), walk.sum().keys), ((Some("a"), None), 2));
     assert_eq!(fs::metadata(&path).unwrap().len(), whole);
     keep(&excerpt("b", None, &[2, 3], Some(amid)), &mut walk, &mut writer);
-    let again = walk.take(&excerpt("b", Some(0), &[4, 2], None)).unwrap_err();
+    let again = walk.take(&excerpt("b", Some(0), &[4, 2], None)).unwrap_err().0;
     assert!(again.contains("forgotten and used again"), "{again}");
 }
 
@@ -80,7 +80,7 @@ fn an_interrupted_backup_resumes_before_what_was_missing() {
 }
 
 /// A backup that ends with these erasures. Conversation `a` breaks off after its creation.
-fn broken_off(path: &Path, erasures: &str) -> Result<Sum, String> {
+fn broken_off(path: &Path, erasures: &str) -> Result<Sum, BackupError> {
     let mut walk = Walk::default();
     let mut writer = Writer::open(path, &Header::new("cluster"), &[], &mut walk).unwrap();
     let next = Some(Cursor { version: 1, ..Cursor::default() });
@@ -112,7 +112,7 @@ fn only_an_erased_conversation_may_break_off() {
     let mut erased = Erased::default();
     Reader::open(&path).unwrap().read_erased(&mut erased).unwrap();
     assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
-    let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
+    let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err().to_string();
     assert!(rejected.contains("a is not whole"), "{rejected}");
 }
 

@@ -188,7 +188,7 @@ impl Target for Filled {
     }
 
     fn complete<'a>(&'a self, id: &'a ConversationId, version: u64) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.erased.redact_events(&self.node.0, id, version))
+        Box::pin(async move { Ok(self.erased.redact_events(&self.node.0, id, version).await?) })
     }
 
     fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>> {

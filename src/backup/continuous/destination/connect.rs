@@ -14,6 +14,7 @@ use object_store::{Certificate, ClientOptions};
 use tokio_rustls::rustls::crypto::ring;
 
 use super::bucket::{Bucket, root_cause};
+use crate::backup::BackupError;
 use crate::config::{Environment, ProcessEnvironment};
 
 /// Longest duration of a request. It suffices for one part at 1 Mbit/s.
@@ -22,22 +23,22 @@ const FORMS: &str = "the destination must be a directory, s3://BUCKET/PREFIX or 
     and endpoints belong in variables such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL";
 
 /// Opens the destination `scheme://rest`.
-pub(super) fn bucket(scheme: &str, rest: &str) -> Result<Bucket, String> {
+pub(super) fn bucket(scheme: &str, rest: &str) -> Result<Bucket, BackupError> {
     let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !is_name || prefix.contains('?') {
-        return Err(FORMS.to_owned());
+        return Err(BackupError::other(FORMS));
     }
-    let prefix =
-        Path::parse(prefix).map_err(|_| "the destination's prefix has an empty or invalid segment")?;
+    let prefix = Path::parse(prefix)
+        .map_err(|_| BackupError::other("the destination's prefix has an empty or invalid segment"))?;
     match scheme.to_ascii_lowercase().as_str() {
         "s3" => s3(name, prefix),
         "gs" => google(name, prefix),
-        _ => Err(FORMS.to_owned()),
+        _ => Err(BackupError::other(FORMS)),
     }
 }
 
-fn s3(name: &str, prefix: Path) -> Result<Bucket, String> {
+fn s3(name: &str, prefix: Path) -> Result<Bucket, BackupError> {
     use AmazonS3ConfigKey::{AccessKeyId, Endpoint, S3Endpoint, SecretAccessKey, Token};
 
     // Every S3-compatible store deletes single objects, but not all of them delete in bulk.
@@ -55,7 +56,9 @@ fn s3(name: &str, prefix: Path) -> Result<Bucket, String> {
     }
     let has_credentials = builder.get_config_value(&AccessKeyId).is_some();
     let store = builder.with_bucket_name(name).build();
-    let store = store.map_err(|error| format!("the AWS_* variables are invalid: {}", root_cause(&error)))?;
+    let store = store.map_err(|error| {
+        BackupError::Other(format!("the AWS_* variables are invalid: {}", root_cause(&error)))
+    })?;
     let credential_variables = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
     Ok(Bucket {
         store: Box::new(PrefixStore::new(store, prefix)),
@@ -65,7 +68,7 @@ fn s3(name: &str, prefix: Path) -> Result<Bucket, String> {
     })
 }
 
-fn google(name: &str, prefix: Path) -> Result<Bucket, String> {
+fn google(name: &str, prefix: Path) -> Result<Bucket, BackupError> {
     use GoogleConfigKey::{ApplicationCredentials, BearerToken, ServiceAccount, ServiceAccountKey};
 
     let mut builder =
@@ -80,11 +83,11 @@ fn google(name: &str, prefix: Path) -> Result<Bucket, String> {
         builder = builder.with_config(key, value);
     }
     let store = builder.with_bucket_name(name).build().map_err(|error| {
-        match root_cause(&error).downcast_ref::<io::Error>() {
+        BackupError::Other(match root_cause(&error).downcast_ref::<io::Error>() {
             Some(error) => format!("the file in GOOGLE_APPLICATION_CREDENTIALS cannot be read: {error}"),
             None => "the GOOGLE_* variables are invalid: credentials must be a service account's key in JSON"
                 .to_owned(),
-        }
+        })
     })?;
     let credential_variables = "GOOGLE_APPLICATION_CREDENTIALS or GOOGLE_SERVICE_ACCOUNT_KEY";
     Ok(Bucket {
@@ -105,13 +108,13 @@ fn settings<Key: FromStr>(prefix: &str) -> impl Iterator<Item = (Key, String)> {
     })
 }
 
-fn check_endpoint(endpoint: &str) -> Result<(), String> {
+fn check_endpoint(endpoint: &str) -> Result<(), BackupError> {
     let is_url =
         endpoint.parse::<http::Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")));
     if !is_url || endpoint.contains(['@', '?']) {
-        return Err(
-            "AWS_ENDPOINT_URL must be a URL such as https://HOST:PORT, without credentials".to_owned()
-        );
+        return Err(BackupError::other(
+            "AWS_ENDPOINT_URL must be a URL such as https://HOST:PORT, without credentials",
+        ));
     }
     Ok(())
 }

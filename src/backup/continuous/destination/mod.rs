@@ -40,11 +40,11 @@ enum Storage {
 
 impl Destination {
     /// Checks the destination's form and settings. Sends no request.
-    pub(crate) fn open(text: &str) -> Result<Destination, String> {
+    pub(crate) fn open(text: &str) -> Result<Destination, BackupError> {
         let storage = match text.split_once("://") {
             Some((scheme, rest)) => connect::bucket(scheme, rest).map(Storage::Bucket),
             None if text.is_empty() => {
-                Err("the destination is empty: name a directory or a bucket".to_owned())
+                Err(BackupError::other("the destination is empty: name a directory or a bucket"))
             }
             None => Ok(Storage::Directory(Directory(text.into()))),
         };
@@ -64,11 +64,10 @@ impl Destination {
     pub(crate) async fn list_used(&self) -> Result<Catalog, BackupError> {
         let catalog = self.list().await?;
         if catalog.files().next().is_none() {
-            return Err(format!(
+            return Err(BackupError::Other(format!(
                 "{self} contains no file of `fastpaca backups run`: check its spelling. Files of `fastpaca \
                  backup` are restored with --from-backup"
-            )
-            .into());
+            )));
         }
         Ok(catalog)
     }

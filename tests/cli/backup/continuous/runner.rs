@@ -104,7 +104,7 @@ async fn every_cause_of_failure_is_logged_and_counts_as_failing() {
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let stand_in = axum::Router::new()
         .route("/rejecting", any(|| async { StatusCode::BAD_REQUEST }))
-        .route("/v1/cluster", any(|| async { r#"{"cluster_id":null,"nodes":[]}"# }))
+        .route("/v1/cluster", any(|| async { r#"{"cluster_id":"no UUID","nodes":[]}"# }))
         .fallback(StatusCode::FORBIDDEN);
     tokio::spawn(axum::serve(listener, stand_in).into_future());
 

@@ -135,7 +135,7 @@ pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) ->
 /// Adds what a running cluster remembers, as one more list.
 async fn add_latest_erasures(cluster: &Client, erased: &mut Erased) -> Result<(), String> {
     let latest = list::of_cluster(cluster, Timestamp::now()).await?;
-    erased.add_list("the cluster's list".to_owned(), latest)
+    Ok(erased.add_list("the cluster's list".to_owned(), latest)?)
 }
 
 /// Reports the erased conversations that are exported, and counts the conversations that are left out.

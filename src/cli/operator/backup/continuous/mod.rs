@@ -130,7 +130,7 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
 
 /// Opens a destination. A wrong form or setting is a usage error.
 pub(super) fn open(destination: &str) -> Result<Destination, Failed> {
-    Destination::open(destination).map_err(|why| Failed { why, code: EXIT_USAGE })
+    Destination::open(destination).map_err(|why| Failed { why: why.to_string(), code: EXIT_USAGE })
 }
 
 impl Stored {
@@ -167,13 +167,13 @@ pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
 }
 
 /// Runs `work`, and fails if a signal arrives first.
-pub(in crate::cli) async fn unless_stopped<T, E: From<String>>(
+pub(in crate::cli) async fn unless_stopped<T, E: Into<Failed>>(
     work: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
+) -> Result<T, Failed> {
     tokio::select! {
         biased;
-        stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())).map_err(E::from),
-        result = work => result,
+        stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())).map_err(Failed::from),
+        result = work => result.map_err(Into::into),
     }
 }
 

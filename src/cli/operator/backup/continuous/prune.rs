@@ -64,7 +64,7 @@ pub(super) async fn run(args: &PruneArgs, config: &Config) -> Result<String, Fai
         for name in &obsolete {
             destination.delete(name).await?;
         }
-        Ok::<_, BackupError>(())
+        Ok::<_, Failed>(())
     };
     unless_stopped(pruning).await?;
     Ok(format!("verified the newest two chains, and deleted {amount}\n"))
@@ -78,13 +78,13 @@ async fn verify_kept(
 ) -> Result<(), BackupError> {
     let kept = kept_chains(catalog).concat();
     if let Some((name, why)) = find_damage(destination, catalog, &kept, scratch).await?.first() {
-        return Err(format!("{name} is damaged: {}", show::on_one_line(why)).into());
+        return Err(BackupError::Other(format!("{name} is damaged: {}", show::on_one_line(&why.0))));
     }
     // Check that the kept backups still exist. Recent backups are exempt: a runner replaces them constantly,
     // and no other backup needs them.
     let left = destination.list().await?;
     match kept.iter().find(|name| name.kind != Kind::Recent && !left.contains(name)) {
-        Some(name) => Err(format!("{name} has been deleted meanwhile").into()),
+        Some(name) => Err(BackupError::Other(format!("{name} has been deleted meanwhile"))),
         None => Ok(()),
     }
 }

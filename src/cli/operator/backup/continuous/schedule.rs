@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn neither_a_rest_nor_a_long_interval_delays_the_alert() {
         for took in [Duration::from_secs(1), MINUTE, 2 * MINUTE, 5 * MINUTE] {
-            let problem = || BackupError::from("a problem");
+            let problem = || BackupError::other("a problem");
             let outcomes = [
                 Err(problem()),
                 stored(Kind::Incomplete, took, vec![problem()]),
@@ -251,7 +251,7 @@ mod tests {
             let (pause, rest) = pace.after(outcome, MINUTE, failing_for);
             pause + rest
         };
-        let incomplete = stored(Kind::Incomplete, MINUTE, vec![BackupError::from("a problem")]);
+        let incomplete = stored(Kind::Incomplete, MINUTE, vec![BackupError::other("a problem")]);
         assert_eq!(total(&incomplete, Duration::ZERO), FIRST_RETRY);
         assert_eq!(total(&incomplete, FAILURE_CONFIRMED), 9 * MINUTE);
         assert_eq!(total(&stored(Kind::Recent, MINUTE, Vec::new()), Duration::ZERO), 9 * MINUTE);

@@ -54,8 +54,14 @@ impl Selected {
     pub(super) async fn of(destination: &str, at: Option<At>) -> Result<Selected, Failed> {
         let destination = open(destination)?;
         let catalog = destination.list_used().await?;
-        let backup =
-            select(&catalog, at).map_err(|what| format!("{destination} has no {what}. {SEE_LIST}"))?;
+        let backup = select(&catalog, at).ok_or_else(|| {
+            let what = match at {
+                None => "complete backup".to_owned(),
+                Some(At::Number(number)) => format!("backup {number}"),
+                Some(At::Time(time)) => format!("complete backup that began by {time}"),
+            };
+            format!("{destination} has no {what}. {SEE_LIST}")
+        })?;
         let chain = catalog.chain(&backup).ok_or_else(|| {
             format!(
                 "backup {} cannot be restored, because a file of its chain is missing. {SEE_LIST}",

@@ -38,7 +38,7 @@ pub(super) async fn run(args: &VerifyArgs, config: &Config) -> Result<String, Fa
     let names = Vec::from_iter(lists.iter().chain(&backups).copied());
     let damaged = find_damage(&destination, &catalog, &names, args.scratch.create(config)?).await?;
     for (name, why) in &damaged {
-        show::put_line(format!("damaged\t{name}\t{}", show::on_one_line(why)).as_bytes())?;
+        show::put_line(format!("damaged\t{name}\t{}", show::on_one_line(&why.0)).as_bytes())?;
     }
 
     let is_damaged = |name: &Name| damaged.iter().any(|(other, _)| other == name);
