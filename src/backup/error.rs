@@ -23,6 +23,13 @@ pub(crate) enum BackupError {
          {destination}`. Otherwise give it a destination of its own"
     )]
     OtherOwner { destination: String, owner: u128, cluster: u128 },
+    /// A backup was stored, but as one that only its number selects. `destination` is quoted for a shell.
+    #[error(
+        "the cluster is behind backup {newest}, so only `--at {number}` selects its new backup. If it is a copy, \
+         take the destination away from it. If it is the original, as after a rollback, run `fastpaca backups \
+         adopt --force {destination}`"
+    )]
+    Behind { destination: String, newest: u64, number: u64 },
     #[error("node {node} runs a newer release than this command: upgrade the command")]
     NewerRelease { node: String },
     /// A backup was stored, but lacks what the cluster could not read.
@@ -88,6 +95,7 @@ impl BackupError {
             },
             BackupError::ScratchFull(_) => "scratch_full",
             BackupError::OtherOwner { .. } => "other_owner",
+            BackupError::Behind { .. } => "behind",
             BackupError::NewerRelease { .. } => "newer_release",
             BackupError::Incomplete { .. } => "incomplete",
             BackupError::DamagedList { .. } => "damaged_list",

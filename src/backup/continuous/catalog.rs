@@ -62,7 +62,7 @@ impl Catalog {
         self.files().filter(move |name| name.kind == kind)
     }
 
-    /// All backups, including incomplete ones.
+    /// All backups, including those that only their number selects.
     pub(crate) fn backups(&self) -> impl DoubleEndedIterator<Item = Name> {
         self.files().filter(|name| name.kind != Kind::Erasures)
     }

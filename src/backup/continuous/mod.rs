@@ -6,8 +6,9 @@
 //!
 //! Reading order: `name` is what a file's name says, and `catalog` what all names say together. `prune`
 //! decides what to delete, and `select` what to restore. `round` takes and stores one backup, with its
-//! `erasures`, perhaps in the `background`, and `monitor` reports on the rounds. `destination` and `scratch`
-//! hold the files, and `verify` checks them. `adopt` hands a destination over to a restored cluster.
+//! `erasures`, perhaps in the `background`, and `monitor` reports on the rounds. `position` tells a copy
+//! of the cluster from its original. `destination` and `scratch` hold the files, and `verify` checks them.
+//! `adopt` hands a destination over to a restored cluster.
 
 pub(crate) mod adopt;
 pub(crate) mod background;
@@ -17,6 +18,7 @@ pub(crate) mod erasures;
 mod lock;
 pub(crate) mod monitor;
 pub(crate) mod name;
+mod position;
 pub(crate) mod prune;
 pub(crate) mod round;
 pub(crate) mod scratch;

@@ -21,6 +21,8 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 pub(crate) enum Kind {
     /// A list of erasures.
     Erasures,
+    /// A full or incremental backup of a cluster that is [behind](super::position). No backup follows it.
+    Behind,
     /// A full or incremental backup that lacks something. No backup follows it.
     Incomplete,
     /// An incremental backup that no backup follows, so that it can be deleted soon.
@@ -31,11 +33,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    const ALL: [Kind; 5] = [Kind::Erasures, Kind::Incomplete, Kind::Recent, Kind::Hourly, Kind::Full];
+    const ALL: [Kind; 6] =
+        [Kind::Erasures, Kind::Behind, Kind::Incomplete, Kind::Recent, Kind::Hourly, Kind::Full];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Kind::Erasures => "erasures",
+            Kind::Behind => "behind",
             Kind::Incomplete => "incomplete",
             Kind::Recent => "recent",
             Kind::Hourly => "hourly",

@@ -31,7 +31,7 @@ pub(super) fn obsolete(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Nam
         Kind::Full => expired(catalog, new, keep),
         Kind::Recent => replaced(catalog, new, RECENT_KEPT),
         Kind::Incomplete => replaced_incomplete(catalog, new),
-        Kind::Hourly | Kind::Erasures => Vec::new(),
+        Kind::Hourly | Kind::Behind | Kind::Erasures => Vec::new(),
     }
 }
 

@@ -1,6 +1,10 @@
 //! One round of a runner: writes a backup to scratch space, verifies it, stores the new erasures, stores the
 //! backup, and prunes. Each step runs only if all earlier ones have succeeded.
 //!
+//! If the cluster is [behind](super::position) the newest backup, the round stores nothing but a backup that
+//! only its number selects, and prunes nothing. A copy of the cluster therefore displaces nothing, and a
+//! cluster that was rolled back is still saved.
+//!
 //! A full backup can take hours, so a runner may leave the daily one to a *second* runner, and continue the
 //! previous chain meanwhile. The two share nothing but their metrics.
 
@@ -12,14 +16,15 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::super::erased::{ErasureSet, list};
-use super::super::file::{Header, Reader};
+use super::super::file::Header;
 use super::super::inventory::Inventory;
 use super::super::take::{self, Taken};
 use super::catalog::{Catalog, HOUR, Increment};
 use super::destination::Destination;
-use super::erasures::{Ledger, set_of};
+use super::erasures::{Ledger, Lost};
 use super::monitor::Monitor;
 use super::name::{Kind, Name, backup_id, random_id};
+use super::position::Position;
 use super::prune;
 use super::scratch::Scratch;
 use super::verify::rejected_in;
@@ -56,6 +61,8 @@ pub(crate) struct Runner {
     pub(crate) monitor: Monitor,
     /// The parent of the next backup. A copy of it stays in scratch space.
     cached: Option<Name>,
+    /// The complete backup that this runner has stored last, so that the next round need not download it.
+    last: Option<(Name, Position)>,
     /// When a full backup began that was not stored. For an hour, incremental backups continue instead.
     full_failed_at: Option<Instant>,
     /// Whether a second runner has filled the scratch space, so that the next full backup needs all of it.
@@ -72,6 +79,7 @@ struct Draft {
     path: PathBuf,
     bytes: u64,
     missing: Missing,
+    position: Position,
     work: Duration,
 }
 
@@ -97,6 +105,7 @@ impl Runner {
             ledger: Ledger::default(),
             monitor: Monitor::new(),
             cached: None,
+            last: None,
             full_failed_at: None,
             lacks_space: false,
             reserved: 0,
@@ -162,12 +171,51 @@ impl Runner {
         let cluster = cluster?;
         self.check_owner(&catalog, cluster, mode)?;
         let rescue = Rescue::begin(client).await?;
-        let draft = self.take(&rescue, &catalog, cluster, mode).await?;
+        let newest = if mode == Mode::Adopt { None } else { self.newest(&catalog).await? };
+        let mut draft = self.take(&rescue, &catalog, cluster, mode).await?;
+        let ahead = newest.filter(|(_, newest)| draft.position.is_behind(newest)).map(|(name, _)| name);
+        if ahead.is_some() {
+            // The daily full backup stays due and nothing is pruned, so full backups would fill the destination.
+            if let (None, Mode::Regular { keep }) = (draft.name.parent, mode)
+                && catalog.next_increment(draft.name.time).is_some()
+            {
+                draft = self.take(&rescue, &catalog, cluster, Mode::Incremental { keep }).await?;
+            }
+            draft.name.kind = Kind::Behind;
+        }
         // Requests are retried, so an empty cluster at the same address may have served the later ones.
         if identify(client).await? != cluster {
             return Err(BackupError::other("the cluster was replaced during the backup, which is discarded"));
         }
-        self.store(&rescue, &draft, mode).await
+        let mut stored = self.store(&rescue, &draft, mode).await?;
+        stored.problems.extend(ahead.map(|newest| BackupError::Behind {
+            destination: text::argument(&self.destination.to_string()),
+            newest: newest.number,
+            number: draft.name.number,
+        }));
+        self.last = draft.name.is_complete_backup().then_some((draft.name, draft.position));
+        Ok(stored)
+    }
+
+    /// Returns the backup that a restore would select, with its position. `None` if it is damaged, since that
+    /// must not stop the backups.
+    async fn newest(&mut self, catalog: &Catalog) -> Result<Option<(Name, Position)>, BackupError> {
+        let Some(newest) = catalog.newest_restorable() else { return Ok(None) };
+        if let Some(last) = self.last.take().filter(|(name, _)| *name == newest) {
+            return Ok(Some(last));
+        }
+        self.scratch.clear_except(self.cached)?;
+        let path = self.copy_of(&newest, catalog).await?;
+        Ok(Position::of(&path).ok().map(|position| (newest, position)))
+    }
+
+    /// Returns the path of a stored backup's copy in scratch space. Downloads it if necessary.
+    async fn copy_of(&self, name: &Name, catalog: &Catalog) -> Result<PathBuf, BackupError> {
+        let (path, size) = (self.scratch.path_of(name), catalog.size(name));
+        if !fs::metadata(&path).is_ok_and(|copy| copy.len() == size) {
+            self.destination.download(name, size, &path).await?;
+        }
+        Ok(path)
     }
 
     fn check_owner(&self, catalog: &Catalog, cluster: u128, mode: Mode) -> Result<(), BackupError> {
@@ -205,7 +253,7 @@ impl Runner {
         let mut name = Name { number, time, cluster, kind: Kind::Full, id, parent: None };
         let mut previous = None;
         if let Some(Increment { kind, parent }) = increment
-            && let Some(inventory) = self.follow(&parent, catalog.size(&parent), &mut header).await?
+            && let Some(inventory) = self.follow(&parent, catalog, &mut header).await?
         {
             name = Name { kind, parent: Some(parent.id), ..name };
             previous = Some(inventory);
@@ -222,20 +270,17 @@ impl Runner {
         if !missing.is_empty() {
             name.kind = Kind::Incomplete;
         }
-        Ok(Draft { name, path, bytes, missing, work })
+        Ok(Draft { name, position: Position::of(&path)?, path, bytes, missing, work })
     }
 
     /// Makes `header` follow a stored backup, and returns that backup's inventory. `None` if it is damaged.
     async fn follow(
         &mut self,
         parent: &Name,
-        size: u64,
+        catalog: &Catalog,
         header: &mut Header,
     ) -> Result<Option<Inventory>, BackupError> {
-        let path = self.scratch.path_of(parent);
-        if !fs::metadata(&path).is_ok_and(|copy| copy.len() == size) {
-            self.destination.download(parent, size, &path).await?;
-        }
+        let path = self.copy_of(parent, catalog).await?;
         let mut following = header.clone();
         match take::follow(&path, &mut following) {
             Ok(inventory) => {
@@ -269,11 +314,15 @@ impl Runner {
             obsolete.retain(|name| name.kind != Kind::Erasures);
         }
 
-        let lost = self.store_erasures(rescue, draft, list, &mut catalog, &obsolete).await?;
+        let Position { remembered, inventory, .. } = &draft.position;
+        let Lost { possible, found: lost } = self.ledger.find_lost(rescue, remembered, inventory).await?;
+        if name.kind != Kind::Behind {
+            self.store_erasures(draft, &possible, list, &mut catalog, &obsolete).await?;
+        }
         self.monitor.metrics.lost_erasures.set(lost as f64);
         let mut file = File::open(&draft.path).map_err(|error| BackupError::file(&draft.path, error))?;
         self.destination.upload(&name, &mut file, bytes).await?;
-        if name.parent.is_none() {
+        if name.parent.is_none() && name.kind != Kind::Behind {
             self.full_failed_at = None;
         }
         if matches!(name.kind, Kind::Full | Kind::Hourly) {
@@ -295,39 +344,30 @@ impl Runner {
         Ok(Stored { name, bytes, work, has_chain, problems, lost_erasures })
     }
 
-    /// Uploads a list with this name, unless it would be empty. Returns the number of lost erasures.
+    /// Uploads a list with this name, unless it would be empty.
     async fn store_erasures(
-        &mut self,
-        rescue: &Rescue<'_>,
+        &self,
         draft: &Draft,
+        possibly_lost: &ErasureSet,
         name: Name,
         catalog: &mut Catalog,
         obsolete: &[Name],
-    ) -> Result<usize, BackupError> {
+    ) -> Result<(), BackupError> {
         let chain = catalog
             .chain(&draft.name)
             .ok_or_else(|| BackupError::other("a file of the chain was deleted during the backup"))?;
-        let mut reader = Reader::open(&draft.path)?;
-        let inventory = reader.inventory()?;
-        let mut remembered = ErasureSet::new();
-        while let Some(block) = reader.next_erased()? {
-            remembered.extend(set_of(&block)?);
-        }
-        let lost = self.ledger.find_lost(rescue, &remembered, &inventory).await?;
-
+        let Position { header, remembered, end, .. } = &draft.position;
         let last_deleted = obsolete.iter().filter(|name| name.kind == Kind::Erasures).max();
         let first_kept = last_deleted.map_or(0, |list| list.number + 1);
-        let mut erasures = Vec::from_iter(self.ledger.unlisted(&remembered, first_kept));
-        erasures.extend(self.ledger.unlisted(&lost.possible, chain[0].number));
+        let mut erasures = Vec::from_iter(self.ledger.unlisted(remembered, first_kept));
+        erasures.extend(self.ledger.unlisted(possibly_lost, chain[0].number));
         if !erasures.is_empty() {
-            let header = reader.header().clone();
-            let forgotten_ms =
-                reader.end()?.forgotten_ms.unwrap_or(name.time.as_millisecond().unsigned_abs());
-            let text = list::text_for_backup(&erasures, &header, &draft.missing, forgotten_ms);
+            let forgotten_ms = end.forgotten_ms.unwrap_or(name.time.as_millisecond().unsigned_abs());
+            let text = list::text_for_backup(&erasures, header, &draft.missing, forgotten_ms);
             self.destination.upload(&name, &mut text.as_bytes(), text.len() as u64).await?;
             catalog.insert(name, text.len() as u64);
         }
-        Ok(lost.found)
+        Ok(())
     }
 
     /// Deletes files in order. Stops at the first failure, because the file that stays may need the following

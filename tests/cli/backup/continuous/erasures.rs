@@ -19,14 +19,14 @@ impl Server {
     }
 
     /// Starts a second server on the copy of the volume.
-    fn start_copy(&self) -> Server {
+    pub(super) fn start_copy(&self) -> Server {
         let dir = test_dir();
         let node = small_node(&dir);
         copy_dir(&self.dir.path().join("copy"), node.data_dir());
         Server { process: node.start().unwrap(), node, dir }
     }
 
-    fn roll_back(&mut self) {
+    pub(super) fn roll_back(&mut self) {
         self.process.stop();
         fs::remove_dir_all(self.node.data_dir()).unwrap();
         copy_dir(&self.dir.path().join("copy"), self.node.data_dir());
@@ -89,6 +89,9 @@ async fn erasures_that_a_rollback_has_undone_outlive_the_retention_and_are_appli
     server.say("other", "afresh").await;
     server.say("reused", "afresh").await;
     server.say("private", "more").await;
+    let said = exits(&mut destination.round_after(MINUTE, &server.url()), 3, "has lost 2 erasures");
+    assert!(said.contains("backups adopt --force"), "{said}");
+    exits(&mut destination.command("backups adopt --force", &server.url()), 3, "has lost 2 erasures");
     for seconds in [MINUTE, 20 * DAY, 20 * DAY, 20 * DAY] {
         exits(&mut destination.round_after(seconds, &server.url()), 3, "has lost 2 erasures");
     }
@@ -162,6 +165,7 @@ async fn erasures_of_a_copy_are_withdrawn_and_all_others_keep_applying() {
     for path in ["a?erase=true", "b?erase=true", "other?erase=true", "redacted/events/1"] {
         staging.delete(path).await;
     }
+    // The original has not backed up since the copy, so the destination cannot tell them apart.
     destination.stores("recent", MINUTE, &staging);
     production.delete("erased?erase=true").await;
     production.say("a", "more").await;
@@ -191,6 +195,7 @@ async fn erasures_of_a_copy_are_withdrawn_and_all_others_keep_applying() {
     );
     exits(destination.command("backups withdraw-erasures --undo", &url).arg("b"), 0, "reinstated 1");
 
+    exits(&mut destination.command("backups adopt --force", &url), 3, "has lost 2 erasures");
     // The lists of the copy and the withdrawal are pruned.
     for _ in 0..3 {
         exits(&mut destination.round_after(20 * DAY, &url), 3, "has lost 2 erasures");

@@ -1,6 +1,7 @@
 //! `fastpaca backups` and `fastpaca restore --from`. This file has what their tests share.
 
 mod bucket;
+mod copies;
 mod erasures;
 mod faults;
 mod files;

@@ -58,7 +58,7 @@ enum BackupsCommand {
     Adopt {
         /// A destination of `fastpaca backups run`.
         destination: String,
-        /// Proceed even if the cluster lacks a part of the destination's newest backup.
+        /// Proceed even if the cluster lacks a part of the destination's newest backup, as after a rollback.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

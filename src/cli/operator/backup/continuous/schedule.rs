@@ -183,7 +183,7 @@ fn is_failure(outcome: &Outcome) -> bool {
 
 fn rest_after(stored: &Stored) -> Duration {
     let rests = match stored.name.kind {
-        Kind::Hourly | Kind::Recent => true,
+        Kind::Hourly | Kind::Recent | Kind::Behind => true,
         // Without a chain, each retry is another full backup, so the runner rests between them too.
         Kind::Incomplete => !stored.has_chain,
         _ => false,

@@ -71,7 +71,7 @@ impl Selected {
         Ok(Selected { destination, catalog, backup, chain })
     }
 
-    /// Says which backup is read, and names the newer ones that are incomplete.
+    /// Says which backup is read, and names the newer ones that only their number selects.
     pub(super) fn announce(&self, doing: &str, advice: &str) {
         let Name { number, time, cluster, .. } = self.backup;
         remark(&format!("{doing} backup {number} of cluster {cluster:032x}, begun at {time}{advice}"));
@@ -79,6 +79,14 @@ impl Selected {
         for Name { number, time, .. } in newer {
             remark(&format!(
                 "note: backup {number}, begun at {time}, is newer but incomplete. --at {number} selects it"
+            ));
+        }
+        if let Some(Name { number, time, .. }) =
+            self.catalog.of_kind(Kind::Behind).rfind(|later| *later > self.backup)
+        {
+            remark(&format!(
+                "note: backup {number}, begun at {time}, is newer, but of a copy of the cluster or from after a \
+                 rollback. --at {number} selects it"
             ));
         }
     }

@@ -59,7 +59,7 @@ pub(super) async fn run(args: &VerifyArgs, config: &Config) -> Result<String, Fa
     }
     let verified = format!("verified {} backups and {} lists of erasures", backups.len(), lists.len());
     if backups.last().is_none_or(|name| !name.is_complete_backup()) {
-        let why = format!("{verified}, but the last backup is incomplete or missing. {newest}");
+        let why = format!("{verified}, but the last backup is incomplete, behind or missing. {newest}");
         return Err(Failed { why, code: EXIT_INCOMPLETE });
     }
     Ok(format!("{verified}. {newest}.\n"))
