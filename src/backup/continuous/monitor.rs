@@ -58,7 +58,7 @@ impl Monitor {
             self.metrics.newest.set(seconds(catalog.newest_restorable().filter(is_own)));
             self.metrics.newest_full.set(seconds(catalog.newest_full().filter(is_own)));
         }
-        self.metrics.oldest.set(seconds(catalog.backups().next()));
+        self.metrics.oldest.set(seconds(catalog.backups().min_by_key(|name| name.time)));
         self.metrics.stored_bytes.set(catalog.files().map(|name| catalog.size(&name)).sum::<u64>() as f64);
     }
 

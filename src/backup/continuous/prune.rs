@@ -5,12 +5,14 @@
 //! - Only a complete full backup deletes chains: those that would exceed the retention before the next full
 //!   backup. It deletes at most two, oldest first, and never the newest two. That limits what a wrong clock
 //!   can destroy.
+//! - A backup that is dated in the future stays, with its chain. This machine's clock may be the wrong one.
 //! - A list of erasures stays while a backup with its number or a lower one exists. If a later backup
 //!   contains the erased data too, `erasures` has copied the erasure into a later list.
 //!
 //! A full destination can store no backup, so an operator may prune it without one. That deletes any number
 //! of chains, but never the newest two, and never a list: only a round can copy its erasures first.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -39,7 +41,8 @@ pub(super) fn obsolete(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Nam
 /// never replaces a full one.
 fn replaced(catalog: &Catalog, new: &Name, kept: usize) -> Vec<Name> {
     let is_alike = |name: &Name| name.cluster == new.cluster && name.parent.is_some() == new.parent.is_some();
-    catalog.of_kind(new.kind).filter(is_alike).rev().skip(kept).collect()
+    let older = catalog.of_kind(new.kind).filter(is_alike).rev().skip(kept);
+    older.filter(|name| name.time <= new.time).collect()
 }
 
 /// The incomplete backups that `new` replaces, except for the largest since the last complete backup.
@@ -57,27 +60,39 @@ fn replaced_incomplete(catalog: &Catalog, new: &Name) -> Vec<Name> {
 }
 
 fn expired(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Name> {
-    let fulls: Vec<Name> = catalog.of_kind(Kind::Full).collect();
-    let candidates = fulls.len().saturating_sub(CHAINS_KEPT_MIN).min(CHAINS_DELETED_MAX);
-    let count = fulls[..candidates].iter().take_while(|full| full.age(new.time) + DAY > keep).count();
-    if count == 0 {
-        return Vec::new();
+    let fulls = deletable_fulls(catalog, new.time).into_iter().take(CHAINS_DELETED_MAX);
+    let fulls = Vec::from_iter(fulls.take_while(|full| full.age(new.time) + DAY > keep));
+    let mut obsolete = chains_of(catalog, &fulls, new.time);
+    if !obsolete.is_empty() {
+        let deleted = BTreeSet::from_iter(obsolete.iter().copied());
+        let first_kept = catalog.backups().find(|name| !deleted.contains(name)).map_or(0, |name| name.number);
+        obsolete.extend(catalog.of_kind(Kind::Erasures).filter(|list| list.number < first_kept));
     }
-    let lists = catalog.of_kind(Kind::Erasures).filter(|list| list.number < fulls[count].number);
-    chains_of(catalog, &fulls, count).chain(lists).collect()
+    obsolete
 }
 
 /// Returns the backups of all chains that are older than `keep`, in the order of deletion.
 pub(crate) fn older_than(catalog: &Catalog, now: Timestamp, keep: Duration) -> Vec<Name> {
-    let fulls: Vec<Name> = catalog.of_kind(Kind::Full).collect();
     // While full backups overlap, the newest backup may extend an older chain.
     let newest_chain =
         catalog.newest_restorable().and_then(|newest| catalog.chain(&newest)).unwrap_or_default();
-    let candidates = &fulls[..fulls.len().saturating_sub(CHAINS_KEPT_MIN)];
-    match candidates.iter().take_while(|full| full.age(now) >= keep && !newest_chain.contains(full)).count() {
-        0 => Vec::new(),
-        count => chains_of(catalog, &fulls, count).collect(),
-    }
+    let fulls = deletable_fulls(catalog, now).into_iter();
+    let fulls =
+        Vec::from_iter(fulls.take_while(|full| full.age(now) >= keep && !newest_chain.contains(full)));
+    chains_of(catalog, &fulls, now)
+}
+
+/// The full backups that may be deleted once they are old enough, oldest first.
+fn deletable_fulls(catalog: &Catalog, now: Timestamp) -> Vec<Name> {
+    let future = future_chains(catalog, now);
+    let older = catalog.of_kind(Kind::Full).count().saturating_sub(CHAINS_KEPT_MIN);
+    catalog.of_kind(Kind::Full).take(older).filter(|full| !future.contains(full)).collect()
+}
+
+/// The backups that are dated after `now`, and the files of their chains.
+fn future_chains(catalog: &Catalog, now: Timestamp) -> BTreeSet<Name> {
+    let future = catalog.backups().filter(|name| name.time > now);
+    future.flat_map(|name| catalog.chain(&name).unwrap_or(vec![name])).collect()
 }
 
 /// Returns the newest two chains, which no pruning deletes: each up to its newest complete backup.
@@ -89,12 +104,15 @@ pub(crate) fn kept_chains(catalog: &Catalog) -> Vec<Vec<Name>> {
     catalog.of_kind(Kind::Full).rev().take(CHAINS_KEPT_MIN).filter_map(chain_of).collect()
 }
 
-/// The backups in the chains of the first `count` full backups, and all others before the next one.
-fn chains_of(catalog: &Catalog, fulls: &[Name], count: usize) -> impl Iterator<Item = Name> {
-    let (expired, kept) = fulls.split_at(count);
-    catalog.backups().rev().filter(move |name| {
-        name.number < kept[0].number || catalog.chain(name).is_some_and(|chain| expired.contains(&chain[0]))
-    })
+/// The backups in the chains of these full backups, and all others before the next one, newest first.
+fn chains_of(catalog: &Catalog, expired: &[Name], now: Timestamp) -> Vec<Name> {
+    let next = expired.last().and_then(|last| catalog.of_kind(Kind::Full).find(|full| full > last));
+    let Some(next) = next else { return Vec::new() };
+    let future = future_chains(catalog, now);
+    let is_expired = |name: &Name| {
+        name.number < next.number || catalog.chain(name).is_some_and(|chain| expired.contains(&chain[0]))
+    };
+    catalog.backups().rev().filter(|name| is_expired(name) && !future.contains(name)).collect()
 }
 
 #[cfg(test)]
@@ -147,7 +165,9 @@ mod tests {
             }
             self.catalog.insert(new, 1);
             let fulls: Vec<Name> = self.catalog.of_kind(Kind::Full).collect();
+            let future = future_chains(&self.catalog, new.time);
             for name in obsolete(&self.catalog, &new, self.keep).into_iter().take(deletions) {
+                assert!(name.kind == Kind::Erasures || name.time <= new.time, "{name}");
                 let was_whole = self.catalog.chain(&name).is_some();
                 self.catalog.remove(&name);
                 assert!(new.kind == Kind::Full || (name.kind, name.cluster) == (new.kind, new.cluster));
@@ -160,7 +180,8 @@ mod tests {
                 }
                 if name.kind == Kind::Full {
                     let position = fulls.binary_search(&name).unwrap();
-                    assert!(position < 2 && position + 2 < fulls.len(), "{name}");
+                    let older = fulls[..position].iter().filter(|full| !future.contains(full)).count();
+                    assert!(older < 2 && position + 2 < fulls.len(), "{name}");
                     assert!(name.age(new.time) > self.keep - DAY, "{name}");
                 }
             }
@@ -275,7 +296,8 @@ mod tests {
                 assert_eq!(world.catalog.newest_restorable(), expected);
             }
 
-            // Without further faults, pruning catches up, and leaves nothing behind.
+            // Without further faults, pruning catches up, and leaves nothing behind once its date has come.
+            world.now = world.catalog.files().map(|name| name.time.as_second()).fold(world.now, i64::max);
             for _ in 0..60 {
                 world.now += DAY_SECONDS;
                 let new = world.begin_backup();

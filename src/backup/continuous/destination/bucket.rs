@@ -4,10 +4,12 @@ use std::error::Error;
 use std::io::Read;
 use std::iter::successors;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryError};
+use tokio::time::{Instant, sleep};
 
 use super::rejection::{Operation, Rejection};
 use super::{Catalog, Name, PART_BYTES, next_part, parts};
@@ -15,6 +17,9 @@ use crate::backup::{StorageError, StorageFault};
 
 /// Maximum number of parts of one upload, in both S3 and Google Cloud Storage.
 const PARTS_MAX: u64 = 10_000;
+/// How long a new file may be absent from listings. Some stores update them with a delay.
+const LISTED_WITHIN: Duration = Duration::from_secs(60);
+const LISTED_POLL: Duration = Duration::from_secs(2);
 
 pub(super) struct Bucket {
     /// Confined to the destination's prefix.
@@ -44,12 +49,29 @@ impl Bucket {
         Ok(catalog)
     }
 
+    /// Stores a file, and fails unless the bucket then lists it. A restore finds only what is listed.
     pub(super) async fn write(
         &self,
         name: &Name,
         source: &mut dyn Read,
         size: u64,
     ) -> Result<(), StorageError> {
+        self.put(name, source, size).await?;
+        let deadline = Instant::now() + LISTED_WITHIN;
+        while !self.list().await?.contains(name) {
+            if Instant::now() >= deadline {
+                return Err(StorageFault::Other.because(format!(
+                    "the storage has accepted {name}, but does not list it after {} seconds, so no restore would \
+                     find it: check the endpoint, and whether it expects the bucket's name in the host",
+                    LISTED_WITHIN.as_secs()
+                )));
+            }
+            sleep(LISTED_POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn put(&self, name: &Name, source: &mut dyn Read, size: u64) -> Result<(), StorageError> {
         let failed = |error: object_store::Error| self.describe(Operation::Write, &error);
         let mut payload = |part| {
             next_part(source, part)

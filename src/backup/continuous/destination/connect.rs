@@ -45,12 +45,14 @@ fn s3(name: &str, prefix: Path) -> Result<Bucket, BackupError> {
     let mut builder =
         AmazonS3Builder::new().with_client_options(client_options()).with_disable_bulk_delete(true);
     let mut secrets = Vec::new();
-    for (key, value) in settings("AWS_") {
+    for (key, mut value) in settings("AWS_") {
         if matches!(key, AccessKeyId | SecretAccessKey | Token) {
             secrets.push(value.clone());
         }
         if matches!(key, Endpoint | S3Endpoint) {
             check_endpoint(&value)?;
+            // If the host names the bucket, a final slash would become a part of every file's name.
+            value.truncate(value.trim_end_matches('/').len());
         }
         builder = builder.with_config(key, value);
     }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::json;
 use support::client::{Client, Response, message};
 use support::cluster::{Cluster, Shape};
-use support::{until, word};
+use support::{clock, until, word};
 use tokio::net::TcpListener;
 
 use super::s3::{S3, SECRET};
@@ -201,19 +202,45 @@ async fn a_response_that_repeats_the_credentials_is_not_printed() {
     }
 }
 
+/// The names of the files in a stand-in for a bucket.
+type Stored = Arc<Mutex<Vec<String>>>;
+
+/// Lists the files that are not below a prefix.
+fn listing(names: &[String]) -> String {
+    let rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+    let rows = names.iter().filter(|name| !name.contains('/'));
+    let rows = String::from_iter(rows.map(|name| format!("<Contents><Key>{name}</Key>{rest}</Contents>")));
+    format!("<ListBucketResult>{rows}</ListBucketResult>")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_round_fails_if_the_bucket_does_not_list_its_backup() {
+    let Some(libfaketime) = clock::library() else { return };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let forgetful = axum::Router::new().fallback(async || ([("etag", "1")], listing(&[])));
+    tokio::spawn(axum::serve(listener, forgetful).into_future());
+    let server = Server::start();
+    let mut round = command(&["backups", "run", "--once", "s3://backups", "--url", &server.url()]);
+    round.env_clear().env("AWS_ENDPOINT_URL", endpoint);
+    round.env("AWS_ACCESS_KEY_ID", SECRET).env("AWS_SECRET_ACCESS_KEY", SECRET);
+    // The command waits for a minute, so its clock runs faster.
+    exits(round.env("LD_PRELOAD", libfaketime).env("FAKETIME", "+0 x6"), 1, "does not list it");
+}
+
 /// A stand-in for a bucket that is addressed by its host, has Object Lock, and insists on a key of a KMS.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_strict_bucket_names_its_demands_and_accepts_the_settings_of_the_manual() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    let respond = async |request: axum::extract::Request| {
+    let respond = async |State(stored): State<Stored>, request: axum::extract::Request| {
         let (request, body) = request.into_parts();
         axum::body::to_bytes(body, usize::MAX).await.unwrap();
         let header = |name| request.headers.get(name).map(|value| value.to_str().unwrap());
         let (status, code, message) = if request.uri.path().starts_with("/backups") {
             (StatusCode::NOT_FOUND, "NoSuchKey", "No such key".to_owned())
         } else if request.method == "GET" {
-            return (StatusCode::OK, [("etag", "1")], "<ListBucketResult></ListBucketResult>".to_owned());
+            return (StatusCode::OK, [("etag", "1")], listing(&stored.lock()));
         } else if header("x-amz-checksum-sha256").is_none() {
             (StatusCode::BAD_REQUEST, "InvalidRequest", "Object Lock needs a checksum".to_owned())
         } else if header("x-amz-server-side-encryption") != Some("aws:kms")
@@ -221,14 +248,16 @@ async fn a_strict_bucket_names_its_demands_and_accepts_the_settings_of_the_manua
         {
             (StatusCode::FORBIDDEN, "AccessDenied", format!("A policy denies {SECRET} this upload"))
         } else {
+            stored.lock().push(request.uri.path()[1..].to_owned());
             return (StatusCode::OK, [("etag", "1")], String::new());
         };
         (status, [("etag", "1")], format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"))
     };
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond).with_state(Stored::default())).into_future());
     let server = Server::start();
     let mut round = command(&["backups", "run", "--once", "s3://backups", "--url", &server.url()]);
-    round.env_clear().env("AWS_ENDPOINT_URL", endpoint);
+    // The final slash must not become a part of the file's name.
+    round.env_clear().env("AWS_ENDPOINT_URL", format!("{endpoint}/"));
     round.env("AWS_ACCESS_KEY_ID", SECRET).env("AWS_SECRET_ACCESS_KEY", SECRET);
     for (error, settings) in [
         ("set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", &["AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true"][..]),

@@ -41,11 +41,28 @@ async fn erased_data_leaves_within_the_retention_and_a_wrong_clock_costs_only_ol
     assert_eq!(destination.restored(&[]).chats().await, ["clock: 365, -365, -365, 365"]);
 
     let before_the_pause = destination.paths("full");
-    for days in [30, 1, 1] {
+    for days in [30, 1, 1, 1] {
         destination.stores("full", days * DAY, &server);
     }
+    let left = before_the_pause.iter().filter(|path| path.exists()).count();
+    assert_eq!(left, 1, "only the chain of the fast clock stays");
+    exits(&mut destination.command("backups list", &server.url()), 0, "dated in the future");
+    destination.stores("full", 365 * DAY, &server);
     assert!(!before_the_pause.iter().any(|path| path.exists()));
     assert!(foreign.iter().all(|path| path.exists()));
+}
+
+#[test]
+fn a_clock_that_is_behind_deletes_nothing_from_its_future() {
+    let Some(mut destination) = Destination::new() else { return };
+    let server = Server::start();
+    for _ in 0..4 {
+        destination.stores("full", DAY, &server);
+    }
+    let week = destination.paths("full");
+    destination.stores("full", -30 * DAY, &server);
+    exits(&mut destination.command("backups prune --keep 7d", &server.url()), 0, "nothing to delete");
+    assert!(week.iter().all(|path| path.exists()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -30,7 +30,11 @@ pub(super) async fn run(destination: &Destination, json: bool) -> Result<String,
 fn row(catalog: &Catalog, name: &Name) -> String {
     let Name { number, time, cluster, kind, .. } = name;
     let size = DecimalBytes(catalog.size(name)).to_string();
-    let note = if catalog.chain(name).is_some() { "" } else { "  (a file of its chain is missing)" };
+    let note = match catalog.chain(name) {
+        None => "  (a file of its chain is missing)",
+        Some(_) if *time > Timestamp::now() => "  (dated in the future, so it is not pruned)",
+        Some(_) => "",
+    };
     format!("{number:>7}  {time}  {:<10}  {size:>10}  {cluster:032x}{note}\n", kind.as_str())
 }
 
