@@ -12,6 +12,7 @@ mod missing;
 mod operator;
 mod reference;
 mod show;
+mod signals;
 mod spool;
 
 use std::env;
@@ -239,9 +240,14 @@ impl From<Invalid> for Failed {
 /// Runs a command to its end and prints its output.
 fn ask<E: Into<Failed>>(command: impl Future<Output = Result<String, E>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    ended(match &runtime {
-        // Boxed, so that the runtime's loop is not compiled again for each command.
-        Ok(runtime) => runtime.block_on(command.boxed_local()).map_err(Into::into),
+    ended(match runtime {
+        Ok(runtime) => {
+            // Boxed, so that the runtime's loop is not compiled again for each command.
+            let result = runtime.block_on(command.boxed_local());
+            // After a signal, a write may still wait for the reader of a pipe.
+            runtime.shutdown_background();
+            result.map_err(Into::into)
+        }
         Err(error) => Err(error.to_string().into()),
     })
 }
@@ -249,6 +255,7 @@ fn ask<E: Into<Failed>>(command: impl Future<Output = Result<String, E>>) -> Exi
 fn ended(result: Result<String, Failed>) -> ExitCode {
     match result {
         Ok(text) => print_output(&text),
+        Err(_) if show::is_pipe_closed() => ExitCode::SUCCESS,
         Err(Failed { why, code }) => {
             complain(&why);
             ExitCode::from(code)

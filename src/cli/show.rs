@@ -1,6 +1,7 @@
 //! Formats conversations and messages for people, and writes to standard output.
 
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,14 +15,21 @@ use crate::formats::date::date;
 use crate::formats::json::{get_field, string};
 pub(super) use crate::text::{argument, on_one_line};
 
-/// Writes to standard output and flushes. If the reader has closed the pipe (`fastpaca events ID | head`),
-/// the program exits with success.
+static IS_PIPE_CLOSED: AtomicBool = AtomicBool::new(false);
+
+/// Writes to standard output and flushes.
 pub(super) fn put(bytes: &[u8]) -> Result<(), String> {
     let mut out = io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
-        written => written.map_err(|error| format!("standard output: {error}")),
-    }
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
+        IS_PIPE_CLOSED.store(error.kind() == io::ErrorKind::BrokenPipe, Ordering::Relaxed);
+        format!("standard output: {error}")
+    })
+}
+
+/// Whether [`put`] has failed because the reader has closed the pipe (`fastpaca events ID | head`). The
+/// command unwinds as after any error, which removes its temporary files, but then exits with success.
+pub(super) fn is_pipe_closed() -> bool {
+    IS_PIPE_CLOSED.load(Ordering::Relaxed)
 }
 
 /// Writes a line to standard output.

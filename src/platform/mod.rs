@@ -87,6 +87,14 @@ pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
     }
 }
 
+/// Whether the process ignores a signal, as `nohup` makes it ignore `SIGHUP`.
+#[expect(unsafe_code, reason = "the structure is valid with zeros, and without a new action nothing changes")]
+pub(crate) fn is_ignored(signal: libc::c_int) -> bool {
+    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+    let is_read = unsafe { libc::sigaction(signal, std::ptr::null(), &raw mut action) } == 0;
+    is_read && action.sa_sigaction == libc::SIG_IGN
+}
+
 #[cfg(test)]
 mod tests {
     use std::thread;

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
+use tokio::task::spawn_blocking;
 
 use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
@@ -179,7 +180,7 @@ impl<'a> Export<'a> {
         held.rewind().map_err(temporary)?;
         let mut held = BufReader::with_capacity(64 << 10, held);
         while let chunk @ [_, ..] = held.fill_buf().map_err(temporary)? {
-            self.out.write(chunk)?;
+            self.out.pass(chunk).await?;
             let len = chunk.len();
             held.consume(len);
         }
@@ -339,6 +340,13 @@ impl Out {
                 file.write_all(bytes).map_err(|error| format!("{}: {error}", path.display()))
             }
         }
+    }
+
+    /// Writes like [`Out::write`], but lets the caller notice a signal while the reader of a pipe pauses.
+    async fn pass(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let Out::Standard = self else { return self.write(bytes) };
+        let bytes = bytes.to_vec();
+        spawn_blocking(move || show::put(&bytes)).await.map_err(|error| error.to_string())?
     }
 
     /// Completes the output, and returns its name for messages. An earlier file is replaced only if

@@ -11,12 +11,13 @@ use http::Method;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 
-use super::backup::continuous::{AtArgs, ScratchArgs, fetch, unless_stopped};
+use super::backup::continuous::{AtArgs, ScratchArgs, fetch};
 use super::cluster::disk_state;
 use crate::backup::chain::Link;
 use crate::backup::repair::offer_piece;
 use crate::cli::client::NodeArgs;
 use crate::cli::show::{number, on_one_line};
+use crate::cli::signals::unless_stopped;
 use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
 use crate::client::quorum::STATUS_PATH;
 use crate::client::{Client, encoded};

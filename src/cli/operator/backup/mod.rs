@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
-use self::continuous::{AtArgs, ScratchArgs, fetch, unless_stopped};
+use self::continuous::{AtArgs, ScratchArgs, fetch};
 use crate::backup::chain::Chain;
 use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::continuous::select::At;
@@ -25,6 +25,7 @@ use crate::backup::survey::Survey;
 use crate::backup::walk::{Sum, Walk};
 use crate::cli::client::NodeArgs;
 use crate::cli::show::on_one_line;
+use crate::cli::signals::unless_stopped;
 use crate::cli::{EXIT_USAGE, Failed, remark, show};
 use crate::config::Config;
 use crate::progress;

@@ -12,6 +12,7 @@ use crate::backup::erased::{Erased, Erasure};
 use crate::backup::file::{End, Header, Writer};
 use crate::backup::walk::Walk;
 use crate::cli::show::on_one_line;
+use crate::cli::signals::stop_signal;
 use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
 use crate::client::missing::Missing;
 use crate::cluster::DurableFile;
@@ -88,20 +89,20 @@ pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, F
     Err(Failed { why, code: EXIT_INCOMPLETE })
 }
 
-/// On SIGINT or SIGTERM, removes the temporary directory and exits. That needs a thread of its own, because
+/// On a signal, removes the temporary directory and exits. That needs a thread of its own, because
 /// reading the journal blocks the command's runtime.
 fn remove_if_interrupted(scratch: PathBuf) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(text)?;
     let stopped = {
         let _entered = runtime.enter();
-        super::continuous::stop_signal()
+        stop_signal()
     };
     std::thread::spawn(move || {
-        if runtime.block_on(stopped).is_ok() {
-            // Retry, because the removal fails if the command creates another file meanwhile.
-            let _ = (0..10).any(|_| std::fs::remove_dir_all(&scratch).is_ok());
-            std::process::exit(crate::cli::EXIT_FAILURE.into());
-        }
+        // Every signal ends the command in the same way.
+        let _ = runtime.block_on(stopped);
+        // Retry, because the removal fails if the command creates another file meanwhile.
+        let _ = (0..10).any(|_| std::fs::remove_dir_all(&scratch).is_ok());
+        std::process::exit(crate::cli::EXIT_FAILURE.into());
     });
     Ok(())
 }

@@ -1,15 +1,17 @@
 //! `fastpaca backups export` and `fastpaca import` recover chats, but never a redacted text.
 
 use std::fs;
-use std::process::Command;
+use std::io::Read;
+use std::process::{Command, Stdio};
 
 use jiff::{SignedDuration, Timestamp};
 use reqwest::Method;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use support::client::Client;
 use support::until;
 
-use super::{Destination, MINUTE, NOWHERE, Server, exits};
+use super::{Background, Destination, MINUTE, NOWHERE, Server, exits};
 use crate::run::{asking, given, json_of, succeeds, text};
 
 impl Destination {
@@ -232,4 +234,24 @@ async fn an_import_advises_a_prefix_if_the_cluster_does_not_remember_the_erasure
     let file = format!("{first}\n{}\n", user("m", "hello"));
     assert!(server.recover(&file, &[], 0).contains("import it with --prefix"));
     assert_eq!(server.recover(&file, &["--prefix", "recovered-"], 0), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_leaves_nothing_behind_after_a_signal_or_a_closed_pipe() {
+    let Some(mut destination) = Destination::new() else { return };
+    let server = Server::start();
+    // More than a pipe holds, so that the export waits for its reader.
+    server.say("long", &"hello ".repeat(60_000)).await;
+    destination.stores("full", 0, &server);
+    for signal in [None, Some(Signal::TERM), Some(Signal::USR1), Some(Signal::ALARM)] {
+        let mut export = Background(destination.export(&["--all"]).stdout(Stdio::piped()).spawn().unwrap());
+        let mut output = export.0.stdout.take().unwrap();
+        output.read_exact(&mut [0]).unwrap();
+        match signal {
+            Some(signal) => kill_process(Pid::from_child(&export.0), signal).unwrap(),
+            None => drop(output),
+        }
+        assert_eq!(export.0.wait().unwrap().code(), Some(signal.is_some().into()), "{signal:?}");
+        assert_eq!(fs::read_dir(destination.scratch.path()).unwrap().count(), 0, "{signal:?}");
+    }
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use axum::http::{StatusCode, Uri};
 use axum::routing::any;
 use fastpaca::peer::PROTOCOLS;
+use rustix::process::{Pid, Signal, kill_process};
 use support::client::http_client;
 use support::faults::SmallDisk;
 use support::files::files;
@@ -199,4 +200,15 @@ fn a_command_of_root_leaves_the_files_to_the_runner() {
     succeeds(&mut destination.command("backups adopt", &server.url()));
     let adopted = fs::metadata(&destination.paths("full")[1]).unwrap();
     assert_eq!((adopted.uid(), adopted.gid(), adopted.mode() & 0o777), (10_001, 10_002, 0o600));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_runner_under_nohup_outlives_its_terminal() {
+    let Some(destination) = Destination::new() else { return };
+    let server = Server::start();
+    let runner = Runner::start(&mut destination.command_under(&["nohup".to_owned()], "backups run", &server.url()));
+    runner.logs("backup_stored", 1).await;
+    kill_process(Pid::from_child(&runner.process.0), Signal::HUP).unwrap();
+    runner.logs("backup_stored", runner.count("backup_stored") + 2).await;
+    runner.stop();
 }

@@ -19,7 +19,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) use self::restore::restore;
 pub(in crate::cli) use self::scratch::ScratchArgs;
@@ -29,6 +28,7 @@ use crate::backup::continuous::catalog::DAY;
 use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::round::{Mode, Runner, Stored};
 use crate::cli::client::NodeArgs;
+use crate::cli::signals::unless_stopped;
 use crate::cli::{EXIT_INCOMPLETE, EXIT_USAGE, Failed, arguments, remark, show};
 use crate::config::{Config, spelling};
 
@@ -146,34 +146,6 @@ impl Stored {
         } else {
             Err(Failed { why: problems.join("; "), code: EXIT_INCOMPLETE })
         }
-    }
-}
-
-/// Waits for SIGINT or SIGTERM. Without a handler, a signal would leave messages in the scratch directory,
-/// and would not stop the first process of a container at all.
-/// The handlers are installed by this call, before the future is polled.
-pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
-    let listen = |kind| signal(kind).map_err(|error| format!("signals cannot be received: {error}"));
-    let interrupt = listen(SignalKind::interrupt());
-    let terminate = listen(SignalKind::terminate());
-    async move {
-        let mut interrupt = interrupt?;
-        let mut terminate = terminate?;
-        tokio::select! {
-            _ = interrupt.recv() => Ok(()),
-            _ = terminate.recv() => Ok(()),
-        }
-    }
-}
-
-/// Runs `work`, and fails if a signal arrives first.
-pub(in crate::cli) async fn unless_stopped<T, E: Into<Failed>>(
-    work: impl Future<Output = Result<T, E>>,
-) -> Result<T, Failed> {
-    tokio::select! {
-        biased;
-        stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())).map_err(Failed::from),
-        result = work => result.map_err(Into::into),
     }
 }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use indicatif::DecimalBytes;
 use jiff::Timestamp;
 
-use super::{ScratchArgs, open, retention, unless_stopped};
+use super::{ScratchArgs, open, retention};
 use crate::backup::BackupError;
 use crate::backup::continuous::catalog::Catalog;
 use crate::backup::continuous::destination::Destination;
@@ -15,6 +15,7 @@ use crate::backup::continuous::prune::{kept_chains, older_than};
 use crate::backup::continuous::scratch::Scratch;
 use crate::backup::continuous::verify::find_damage;
 use crate::cli::conversations::delete::is_confirmed;
+use crate::cli::signals::unless_stopped;
 use crate::cli::{Failed, show};
 use crate::config::Config;
 

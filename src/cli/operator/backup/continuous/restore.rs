@@ -4,10 +4,10 @@
 
 use super::super::RestoreArgs;
 use super::selected::Selected;
-use super::unless_stopped;
 use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::erased::Erased;
 use crate::backup::expiries::Expiries;
+use crate::cli::signals::unless_stopped;
 use crate::cli::{Failed, remark, show};
 use crate::client::{Client, quorum};
 use crate::config::Config;

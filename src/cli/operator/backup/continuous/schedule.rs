@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{RunArgs, stop_signal};
+use super::RunArgs;
 use crate::backup::BackupError;
 use crate::backup::continuous::background::Background;
 use crate::backup::continuous::catalog::HOUR;
@@ -15,6 +15,7 @@ use crate::backup::continuous::name::Kind;
 use crate::backup::continuous::round::{Mode, Plan, Runner, Stored};
 use crate::cli::Failed;
 use crate::cli::client::NodeArgs;
+use crate::cli::signals::stop_signal;
 use crate::client::Client;
 use crate::config::Config;
 use crate::logging;
