@@ -39,8 +39,8 @@ use crate::{logging, server, trace, version};
 /// A wrong option or setting. The same code that clap uses.
 const EXIT_USAGE: u8 = 2;
 const EXIT_FAILURE: u8 = 1;
-/// A backup, an export or a list of erasures was written, but lacks what could not be read. Or a scrub or a
-/// repair has left damage, or has found replicas that differ.
+/// A backup, an export or a list of erasures was written, but lacks what could not be read. Or such a
+/// backup was restored. Or a scrub or a repair has left damage, or has found replicas that differ.
 const EXIT_INCOMPLETE: u8 = 3;
 
 /// Stores the conversations of LLM applications, and builds the next request for the model.

@@ -25,7 +25,7 @@ use crate::cli::operator::archive::cluster_id;
 use crate::cli::operator::digests;
 use crate::cli::operator::restoring;
 use crate::cli::operator::restoring::Omitted;
-use crate::cli::remark;
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
 use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::missing::Missing;
@@ -122,7 +122,7 @@ pub(super) async fn run(
     mut erased: Erased,
     expiries: Expiries,
     config: &Config,
-) -> Result<String, String> {
+) -> Result<String, Failed> {
     erased.warnings().for_each(|warning| remark(&warning));
     let client = Arc::new(client);
     let chain = Chain::open(paths)?;
@@ -183,9 +183,12 @@ pub(super) async fn run(
     omitted.failed.extend(rejected.iter().map(|(id, why)| format!("{id}: {why}")));
     bar.finish_and_clear();
     missing.name_all();
-    let lacks =
-        if missing.is_empty() { String::new() } else { format!("; the backup is incomplete: {missing}") };
-    omitted.report(&format!("{restored}{lacks}"), &undone, expiries)
+    let text = omitted.report(&restored.to_string(), &undone, expiries)?;
+    if missing.is_empty() {
+        return Ok(text);
+    }
+    show::put(text.as_bytes())?;
+    Err(Failed { why: format!("the backup is incomplete: {missing}"), code: EXIT_INCOMPLETE })
 }
 
 /// Adds the erasures at the end of the backup, and those that its cluster's archive has received since.

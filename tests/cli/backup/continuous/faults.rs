@@ -71,7 +71,9 @@ async fn an_incomplete_backup_contributes_only_its_erasures() {
     let new = Server::start();
     exits(&mut destination.command("restore --from", &new.url()), 0, "newer but incomplete. --at 4");
     assert_eq!(new.chats().await, [format!("broken: {DAMAGED}")]);
-    assert_eq!(destination.restored(&["--at", "4"]).chats().await, ["new: hello"]);
+    let partial = Server::start();
+    exits(&mut destination.command("restore --at 4 --from", &partial.url()), 3, "backups adopt");
+    assert_eq!(partial.chats().await, ["new: hello"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

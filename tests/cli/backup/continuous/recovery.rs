@@ -255,3 +255,15 @@ async fn an_export_leaves_nothing_behind_after_a_signal_or_a_closed_pipe() {
         assert_eq!(fs::read_dir(destination.scratch.path()).unwrap().count(), 0, "{signal:?}");
     }
 }
+
+#[test]
+fn an_export_stops_if_the_cluster_rejects_its_key() {
+    let Some(mut destination) = Destination::new() else { return };
+    let server = Server::with(|node| node.with_env("FASTPACA_API_KEY", "right"));
+    succeeds(asking(&server.process, &["put", "chat"]).env("FASTPACA_API_KEY", "right"));
+    succeeds(destination.round_after(0, &server.url()).env("FASTPACA_API_KEY", "right"));
+    let mut export = destination.export(&["--all", "--url", &server.url()]);
+    let said = exits(export.env("FASTPACA_API_KEY", "wrong"), 1, "does not know the API key");
+    assert!(!said.contains(r#""conversation""#), "{said}");
+    exits(export.env("FASTPACA_API_KEY", "right"), 0, "exported 1 conversations");
+}

@@ -5,7 +5,8 @@
 //! copies, and the output has no second implementation. The destination is only read.
 //!
 //! The destination lacks the redactions since the last round, so the command also asks the cluster. After a
-//! disaster there is none, so a failure to ask is only a warning.
+//! disaster there is none, so a cluster that does not respond causes only a warning. One that rejects the
+//! request, as for a wrong key, stops the export.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use super::ScratchArgs;
 use super::period::PeriodArgs;
 use super::selected::{AtArgs, Selected};
 use super::temporary_node::TemporaryNode;
+use crate::backup::BackupError;
 use crate::backup::chain::Chain;
 use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::erased::{Erased, list, timestamp};
@@ -94,7 +96,7 @@ pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) ->
     selected.announce("reading", "");
     let fetched = selected.fetch(args.scratch.create(config)?).await?;
     add_erasures(&selected.destination, &mut erased).await?;
-    let asked = add_latest_erasures(cluster, &mut erased).await;
+    let unanswered = add_latest_erasures(cluster, &mut erased).await?;
     erased.warnings().for_each(|warning| remark(&warning));
 
     let chain = Chain::open(&fetched.paths)?;
@@ -105,7 +107,7 @@ pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) ->
     // This error is raised only now, because picking gives a more precise error for a damaged backup.
     let undone = erased.undone(&saved?.0);
     report(&picks);
-    if let Err(why) = asked {
+    if let Some(why) = unanswered {
         remark(&on_one_line(&format!(
             "warning: the cluster did not report its latest erasures and redactions: {why}. If it is running, \
              name it with --url and export again, or redacted text may return"
@@ -132,10 +134,21 @@ pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) ->
     Ok(String::new())
 }
 
-/// Adds what a running cluster remembers, as one more list.
-async fn add_latest_erasures(cluster: &Client, erased: &mut Erased) -> Result<(), String> {
-    let latest = list::of_cluster(cluster, Timestamp::now()).await?;
-    Ok(erased.add_list("the cluster's list".to_owned(), latest)?)
+/// Adds what a running cluster remembers, as one more list. If none is running, returns the error.
+async fn add_latest_erasures(cluster: &Client, erased: &mut Erased) -> Result<Option<ClientError>, String> {
+    match list::of_cluster(cluster, Timestamp::now()).await {
+        Ok(latest) => Ok(erased.add_list("the cluster's list".to_owned(), latest).map(|()| None)?),
+        Err(BackupError::Cluster(
+            error @ (ClientError::Unreachable { .. }
+            | ClientError::NoResponse { .. }
+            | ClientError::Outage(_)
+            | ClientError::Rejected { status: 404 | 500.., .. }),
+        )) => Ok(Some(error)),
+        Err(error) => Err(format!(
+            "nothing was exported, because the cluster's latest redactions cannot be read: {error}. Name the \
+             cluster with --url, and use its own key or one with the right `backup`"
+        )),
+    }
 }
 
 /// Reports the erased conversations that are exported, and counts the conversations that are left out.

@@ -8,7 +8,7 @@ use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::erased::Erased;
 use crate::backup::expiries::Expiries;
 use crate::cli::signals::unless_stopped;
-use crate::cli::{Failed, remark, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
 use crate::client::{Client, quorum};
 use crate::config::Config;
 
@@ -29,12 +29,15 @@ pub(in crate::cli) async fn restore(
         quorum::cluster_id(&client).await?;
         let fetched = selected.fetch(args.scratch.create(config)?).await?;
         add_erasures(&selected.destination, &mut erased).await?;
-        Ok::<_, Failed>(super::super::restore::run(client, &fetched.paths, erased, expiries, config).await?)
+        super::super::restore::run(client, &fetched.paths, erased, expiries, config).await
     };
-    let text = unless_stopped(restoring).await?;
+    let restored = unless_stopped(restoring).await;
+    if restored.as_ref().is_err_and(|failed| failed.code != EXIT_INCOMPLETE) {
+        return restored;
+    }
     remark(&format!(
         "note: unless this is a drill, run `fastpaca backups adopt {}` now, so that this cluster is backed up",
         show::argument(from)
     ));
-    Ok(text)
+    restored
 }
