@@ -78,7 +78,10 @@ async fn damaged_conversations_are_named_and_all_others_are_saved() {
     assert!(names_both(&said) && !verdict.contains("whole"), "{verdict}{said}");
     let restored = small_node(&dirs[1]).start().unwrap();
     let (result, said) = is_incomplete(asking(&restored, &["restore", "--from-backup"]).arg(file("backup")));
-    assert!(result.contains("restored 2 ") && said.contains("incomplete: it lacks 2 conversations"), "{said}");
+    assert!(
+        result.contains("restored 2 ") && said.contains("incomplete: it lacks 2 conversations"),
+        "{said}"
+    );
     assert_eq!(logs(&restored).await, saved);
 
     let (export, said) = is_incomplete(&mut asking(&server, &["export", "--all"]));

@@ -103,7 +103,10 @@ async fn salvage(node: &Node, erasures: Option<&Path>) -> Salvaged {
     assert!(all_bytes() == before, "the directory has changed");
     assert_eq!(files(dir.path()), std::slice::from_ref(&backup), "{output:?}");
     let server = small_node(&dir).start().unwrap();
-    succeeds(asking(&server, &["restore", "--from-backup"]).arg(&backup));
+    let is_incomplete =
+        text(&output.stdout).contains("lost\t") || text(&output.stderr).contains("left out group");
+    let restoring = asking(&server, &["restore", "--from-backup"]).arg(&backup).output().unwrap();
+    assert_eq!(restoring.status.code(), Some(if is_incomplete { 3 } else { 0 }), "{restoring:?}");
     let restored = contents(&server).await;
     drop(server);
     Salvaged {

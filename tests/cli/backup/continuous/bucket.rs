@@ -253,7 +253,10 @@ async fn a_strict_bucket_names_its_demands_and_accepts_the_settings_of_the_manua
         };
         (status, [("etag", "1")], format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"))
     };
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond).with_state(Stored::default())).into_future());
+    tokio::spawn(
+        axum::serve(listener, axum::Router::new().fallback(respond).with_state(Stored::default()))
+            .into_future(),
+    );
     let server = Server::start();
     let mut round = command(&["backups", "run", "--once", "s3://backups", "--url", &server.url()]);
     // The final slash must not become a part of the file's name.

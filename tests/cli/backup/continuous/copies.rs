@@ -1,9 +1,12 @@
 //! A copy of a cluster displaces no backup, and the original is never taken for a copy.
 
-use support::clock;
+use support::client::Client;
+use support::clock::Clock;
 use support::cluster::{Cluster, Shape};
+use support::{small_node, test_dir, until};
 
 use super::{DAY, Destination, HOUR, MINUTE, Server, chats, delete, exits, say};
+use crate::run::{asking, text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_stores_only_backups_that_their_number_selects() {
@@ -67,7 +70,10 @@ async fn a_failover_and_a_replaced_node_leave_the_cluster_ahead() {
     delete(&cluster.client(0), "erased?erase=true").await;
     cluster.kill(0);
     exits(&mut destination.round_after(MINUTE, &urls[1]), 0, "(recent,");
-    REPLACE
+    cluster.wipe(0);
+    cluster.set(0, "FASTPACA_REPLACE", "true");
+    cluster.spawn(0);
+    cluster.wait_ready();
     exits(&mut destination.round_after(HOUR, &urls[0]), 0, "(hourly,");
     assert_eq!(destination.restored(&[]).chats().await, chats(&cluster.client(0)).await);
 }
@@ -75,5 +81,18 @@ async fn a_failover_and_a_replaced_node_leave_the_cluster_ahead() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_that_was_forgotten_during_a_long_absence_proves_nothing() {
     let Some(mut destination) = Destination::new() else { return };
-    FORGET
+    let dir = test_dir();
+    let Some((clock, node)) = Clock::of(small_node(&dir), dir.path()) else { return };
+    let server = Server { process: node.start().unwrap(), node, dir };
+    server.say("erased", "hello").await;
+    destination.stores("full", 0, &server);
+    server.delete("erased?erase=true").await;
+    Client::of(&server.process).wipe().await;
+    clock.shift(40 * DAY);
+    until("the erasures are forgotten", async || {
+        let list = asking(&server.process, &["erasures", "--since", "2026-01-01"]).output().unwrap();
+        text(&list.stdout).starts_with(r#"{"erasures":0,"#)
+    })
+    .await;
+    destination.stores("full", 40 * DAY, &server);
 }

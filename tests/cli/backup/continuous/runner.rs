@@ -206,7 +206,8 @@ fn a_command_of_root_leaves_the_files_to_the_runner() {
 async fn a_runner_under_nohup_outlives_its_terminal() {
     let Some(destination) = Destination::new() else { return };
     let server = Server::start();
-    let runner = Runner::start(&mut destination.command_under(&["nohup".to_owned()], "backups run", &server.url()));
+    let runner =
+        Runner::start(&mut destination.command_under(&["nohup".to_owned()], "backups run", &server.url()));
     runner.logs("backup_stored", 1).await;
     kill_process(Pid::from_child(&runner.process.0), Signal::HUP).unwrap();
     runner.logs("backup_stored", runner.count("backup_stored") + 2).await;
