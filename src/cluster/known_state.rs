@@ -219,7 +219,10 @@ impl KnownState {
         let demoted = Vec::from_iter(document.state.demotions.nodes.keys().map(|node| node.0));
         self.parts.node.set_demoted(demoted.clone());
         let hosts = (0..=META_GROUP).map(|group| (group, hosts_in_order(&document.state, group)));
-        let placement = Arc::new(Placement::new(hosts).with_demoted(demoted));
+        let leaving = (0..).zip(&document.state.groups).flat_map(|(group, placement)| {
+            placement.with(Role::Leaving).map(move |replica| (group, replica.node.0))
+        });
+        let placement = Arc::new(Placement::new(hosts).with_demoted(demoted).with_leaving(leaving));
         *published = Instant::now();
         self.document.send_replace(Some(document));
         // Publish the placement last, since the node may count as ready from then on.

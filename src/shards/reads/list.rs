@@ -162,13 +162,17 @@ impl Attached {
         let lists_here =
             order == ListOrder::Id || any.is_none_or(|replica| replica.store().lists().are_complete());
         for group in groups {
-            let is_here = self.readable(*group).is_some();
-            if is_here && lists_here {
+            let replica = self.readable(*group);
+            let is_here = replica.is_some();
+            let leaving = replica.filter(|replica| self.is_leaving(&**replica));
+            if is_here && lists_here && leaving.is_none() {
                 parts.here.push(*group);
                 continue;
             }
             let hosts = placement.hosts(*group);
-            let known = RouteFacts { here: self.local.node_id(), replica: None, hint: None, hosts, attempt };
+            // Another host of a moving group may still be empty, but its leader is not.
+            let hint = leaving.and_then(|replica| replica.leader());
+            let known = RouteFacts { here: self.local.node_id(), replica: None, hint, hosts, attempt };
             match to_any_host(&known, |node| self.links.is_up(node)) {
                 Route::To(node) => parts.elsewhere.entry(node).or_default().push(*group),
                 // The lists here may be complete soon.

@@ -112,13 +112,14 @@ impl Attached {
         }
     }
 
-    /// Whether this node has a replica of each of these groups that can reach its leader and a majority.
+    /// Whether this node has a replica of each of these groups that stays, and that can reach its leader and
+    /// a majority.
     fn applies_changes_of(&self, groups: impl IntoIterator<Item = u16>) -> bool {
         groups.into_iter().all(|group| {
             group < GROUPS
-                && self
-                    .readable(group)
-                    .is_some_and(|replica| replica.leader().is_some() && replica.has_majority())
+                && self.readable(group).is_some_and(|replica| {
+                    replica.leader().is_some() && replica.has_majority() && !self.is_leaving(&*replica)
+                })
         })
     }
 }

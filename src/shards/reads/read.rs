@@ -13,6 +13,7 @@ use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
 use crate::shards::routing::links::{ForwardedRead, ReadOutcome};
+use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::{any_id_in, group_of};
 use crate::shards::routing::route::Route;
 use crate::shards::routing::search::Search;
@@ -317,7 +318,8 @@ impl Shards {
         let linearizable = options.consistency == Consistency::Linearizable;
         let patience_ends = Instant::now() + version_wait;
         loop {
-            let missed = match attached.readable(group) {
+            let serves = |replica: &Arc<dyn LocalReplica>| !(linearizable && attached.is_leaving(&**replica));
+            let missed = match attached.readable(group).filter(serves) {
                 Some(replica) => {
                     let fresh = if linearizable {
                         attached.refresh(&replica, &mut search, &deadline).await

@@ -153,6 +153,14 @@ impl Attached {
         (is_readable && !replica.store().is_installing()).then_some(replica)
     }
 
+    /// Whether a replica here may stop getting entries at any moment. A group does not tell a replica that it
+    /// has removed it, and the node drops the replica only later. So fresh reads should go elsewhere.
+    pub(in crate::shards) fn is_leaving(&self, replica: &dyn LocalReplica) -> bool {
+        let here = self.local.node_id();
+        let is_moved = self.placement.borrow().is_leaving(replica.group(), here);
+        is_moved && replica.leader() != Some(here)
+    }
+
     /// Whether a replica has ever had its group's state. Before that it does not know the group's members.
     pub(super) fn was_filled(&self, replica: &dyn LocalReplica) -> bool {
         self.readable.has(replica)

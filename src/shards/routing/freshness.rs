@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -19,6 +21,9 @@ use crate::conversation::ConversationId;
 use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::{Consistency, ReadError, ReadOptions, Unavailable};
 use crate::store::GroupStore;
+
+/// How long a read waits for a replica that is [leaving](Attached::is_leaving), before it tries another host.
+const LEAVING_WAIT_MAX: Duration = Duration::from_millis(200);
 
 impl Attached {
     /// Brings one replica up to date. Makes one attempt.
@@ -92,7 +97,7 @@ impl Attached {
                 left = missed.iter().map(|(replica, _)| *replica).collect();
                 let Some((_, why)) = missed.pop() else { return Ok(()) };
                 let is_late = Instant::now() + pause > deadline.retry_until;
-                if is_late || left.iter().any(|replica| !self.is_readable(replica)) {
+                if is_late || left.iter().any(|replica| self.is_lost(replica)) {
                     return Err(why);
                 }
                 self.metrics().routing_retries_total.inc();
@@ -103,9 +108,10 @@ impl Attached {
         timeout_at(deadline.respond_by, attempts).await.map_err(|_| Unavailable::Unconfirmed)?
     }
 
-    /// Whether this replica is still here and may serve reads.
-    fn is_readable(&self, replica: &Arc<dyn LocalReplica>) -> bool {
-        self.readable(replica.group()).is_some_and(|readable| readable.id() == replica.id())
+    /// Whether it is of no use to retry this replica, because it is leaving or serves no reads any more.
+    fn is_lost(&self, replica: &Arc<dyn LocalReplica>) -> bool {
+        self.is_leaving(&**replica)
+            || self.readable(replica.group()).is_none_or(|readable| readable.id() != replica.id())
     }
 
     /// Brings replicas up to date. Repeats those that fail as long as others succeed, and returns the rest:
@@ -212,12 +218,23 @@ impl Attached {
     /// Waits until a replica here has applied the read index that the leader returned.
     async fn reach(&self, replica: &dyn LocalReplica, index: ReadIndex) -> Result<(), Missed> {
         match index {
-            ReadIndex::At(index) => replica.wait_applied(index).await.map_err(Unavailable::from)?,
+            ReadIndex::At(index) => tokio::select! {
+                biased;
+                applied = replica.wait_applied(index) => applied.map_err(Unavailable::from)?,
+                () = self.given_up(replica) => return Err(Unavailable::NotHosted.into()),
+            },
             ReadIndex::NotLeader(leader) => return Err(Missed { why: Unavailable::PeerNotLeader, leader }),
             ReadIndex::Failed(why) => return Err(why.into()),
         }
         self.set_caught_up(replica);
         Ok(())
+    }
+
+    /// Returns once a read has waited long enough for a replica that is leaving.
+    async fn given_up(&self, replica: &dyn LocalReplica) {
+        let mut changes = pin!(self.placement_changes());
+        while !self.is_leaving(replica) && changes.next().await.is_some() {}
+        sleep(LEAVING_WAIT_MAX).await;
     }
 }
 

@@ -3,7 +3,7 @@
 //! A conversation's group must never change, or the conversation is lost. The hosts of a group change with
 //! the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,17 +20,29 @@ pub const META_GROUP: u16 = GROUPS;
 pub struct Placement {
     hosts: BTreeMap<u16, Vec<u128>>,
     demoted: Vec<u128>,
+    leaving: BTreeSet<(u16, u128)>,
 }
 
 impl Placement {
     /// `hosts` has each group with its nodes, the preferred leader first.
     pub fn new(hosts: impl IntoIterator<Item = (u16, Vec<u128>)>) -> Self {
-        Self { hosts: hosts.into_iter().collect(), demoted: Vec::new() }
+        Self { hosts: hosts.into_iter().collect(), ..Self::default() }
     }
 
     /// Names the demoted nodes, which should be the last of each group's hosts.
     pub fn with_demoted(self, demoted: Vec<u128>) -> Self {
         Self { demoted, ..self }
+    }
+
+    /// Names the hosts whose replicas are being moved away, each after its group.
+    pub fn with_leaving(self, leaving: impl IntoIterator<Item = (u16, u128)>) -> Self {
+        Self { leaving: leaving.into_iter().collect(), ..self }
+    }
+
+    /// Whether a node's replica of a group is being moved away, or has been.
+    pub fn is_leaving(&self, group: u16, node: u128) -> bool {
+        self.leaving.contains(&(group, node))
+            || self.hosts.get(&group).is_some_and(|hosts| !hosts.contains(&node))
     }
 
     /// Whether a node is probably slow, and leads a group only if no other node can.

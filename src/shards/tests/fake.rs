@@ -109,6 +109,8 @@ pub(super) struct FakeReplica {
     pub belief: RwLock<Option<Option<u128>>>,
     /// Whether this node cannot reach the others.
     pub cut_off: AtomicBool,
+    /// If set, the group has removed this replica, and sends it nothing.
+    pub is_removed: AtomicBool,
 }
 
 impl FakeReplica {
@@ -200,6 +202,10 @@ impl LocalReplica for FakeReplica {
 
     fn wait_applied(&self, index: u64) -> BoxFuture<'_, Result<(), ReadFailure>> {
         Box::pin(async move {
+            if self.is_removed.load(Ordering::Relaxed) {
+                tokio::time::sleep(Duration::from_secs(5)).await;
+                return Err(ReadFailure::Unavailable("this node has not caught up in time".into()));
+            }
             self.apply_to(index as usize);
             Ok(())
         })
@@ -456,6 +462,7 @@ impl Cluster {
             applied: Mutex::new(0),
             belief: RwLock::new(None),
             cut_off: AtomicBool::new(false),
+            is_removed: AtomicBool::new(false),
         };
         local.replicas.write().insert(group, Arc::new(replica));
     }

@@ -1,12 +1,15 @@
 //! Listing returns every conversation once and in order, whichever nodes host it.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::fake::{CallFault, Cluster, FRESH, id};
 use crate::conversation::{Action, Put, field_texts};
 use crate::formats::view::View;
+use crate::shards::placement::group_of;
 use crate::shards::remote::transport::Method;
 use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Search, SearchQuery, Shards, Unavailable};
 
@@ -89,6 +92,28 @@ async fn a_listing_waits_for_each_group_separately() {
             assert_eq!(page.unwrap().conversations.len(), 1);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_read_waits_for_a_replica_that_has_left_its_group() {
+    let cluster = Cluster::of_three();
+    let chat = id("chat");
+    cluster.ready(2).await;
+    cluster.replica(2, &chat).is_removed.store(true, Ordering::Relaxed);
+    cluster.create(&chat).await;
+    let reads = async || {
+        let listing = cluster.node(2).list(ListQuery { limit: 10, ..ListQuery::default() });
+        let (page, described) = tokio::join!(listing, cluster.node(2).describe(&chat, FRESH));
+        assert!(page.unwrap().conversations.len() == 1 && described.unwrap().is_some());
+    };
+    // The first reads are already waiting when the node learns of the move.
+    let moves = async {
+        sleep(Duration::from_millis(100)).await;
+        let leaving = [(group_of(&chat), 2)];
+        cluster.placement.send_modify(|it| *it = Arc::new(it.as_ref().clone().with_leaving(leaving)));
+    };
+    tokio::join!(timeout(Duration::from_secs(1), reads()), moves).0.unwrap();
+    timeout(Duration::from_millis(100), reads()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
