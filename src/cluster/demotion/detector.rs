@@ -20,7 +20,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Evidence, Symptom};
-use crate::cluster::state::{ClusterState, NodeId};
+use crate::cluster::state::{ClusterState, NodeId, NodeState};
 
 /// The time between two probes of a peer. It does not divide half a second, so that the probes do not meet a
 /// periodic stall always in the same phase.
@@ -83,6 +83,8 @@ pub(in crate::cluster) struct Opinion {
 pub(in crate::cluster) enum Verdict {
     Demote(NodeId, Evidence),
     Reinstate(NodeId),
+    /// The demoted node has been drained. Nobody probes it, so it would stay demoted, and block other demotions.
+    Release(NodeId),
 }
 
 /// What one node knows of the health of its peers.
@@ -165,6 +167,10 @@ impl Detector {
             let (opinion, at) = self.opinions.get(node)?;
             (now.saturating_sub(*at) <= FRESH_FOR).then_some(opinion)
         };
+        let is_drained = |node: &&NodeId| !state.is(**node, NodeState::Active) && state.is_empty(**node);
+        if let Some(node) = state.demotions.nodes.keys().find(is_drained) {
+            return Some(Verdict::Release(*node));
+        }
         if let Some((node, _)) = state.demotions.automatic() {
             let agrees = |other: &NodeId| opinion_of(other).is_some_and(|it| it.recovered == Some(node));
             let has_recovered = 2 * others(node).filter(agrees).count() >= others(node).count();

@@ -4,6 +4,7 @@
 //! moves, so a false alarm costs little. [`detector`] decides from evidence, which [`prober`] gathers.
 //!
 //! - An operator's demotion lasts until an operator ends it.
+//! - Any demotion ends when its node is removed, or when a drain has moved all its replicas away.
 //! - A node is demoted automatically only while no other one is demoted. If several nodes are slow, the rest
 //!   could probably not take their work.
 //! - An automatic demotion ends once the node has been healthy for [`WAIT_MIN`]. A node without work looks

@@ -127,6 +127,7 @@ impl Prober {
                 StateChange::Demote { name: name(node)?, evidence: Some(evidence), at_ms: now_ms() }
             }
             Verdict::Reinstate(node) => StateChange::Reinstate { name: name(node)?, at_ms: now_ms() },
+            Verdict::Release(node) => StateChange::Undemote { name: name(node)? },
         })
     }
 
@@ -148,5 +149,5 @@ impl Prober {
 /// end a demotion.
 fn is_probed(document: &Document) -> bool {
     let state = &document.state;
-    state.active().count() > 2 || state.demotions.automatic().is_some()
+    state.active().count() > 2 || !state.demotions.nodes.is_empty()
 }

@@ -96,6 +96,7 @@ impl Sim {
         let change = match self.detectors[&self.judge].verdict(&self.state, self.now) {
             None => return false,
             Some(Verdict::Reinstate(node)) => StateChange::Reinstate { name: name(node), at_ms: now_ms },
+            Some(Verdict::Release(node)) => StateChange::Undemote { name: name(node) },
             Some(Verdict::Demote(node, evidence)) => {
                 StateChange::Demote { name: name(node), evidence: Some(evidence), at_ms: now_ms }
             }
@@ -301,6 +302,19 @@ fn an_operator_has_the_last_word() {
     assert_eq!(state.demote("z", None, 8), Err(Rejection::Unknown("z".into())));
     assert_eq!(["b", "c", "c"].map(|name| state.undemote(name)), [Ok(true), Ok(true), Ok(false)]);
     assert_eq!(state, initial_state(3));
+}
+
+#[test]
+fn a_demotion_ends_once_its_node_is_drained() {
+    for evidence in [evidence(), None] {
+        let mut state = initial_state(4);
+        state.demote("c", evidence, 0).unwrap();
+        state.drain("c").unwrap();
+        let verdict = |state: &ClusterState| Detector::new(A, true).verdict(state, Duration::ZERO);
+        assert_eq!(verdict(&state), None, "it must not lead the groups that it still hosts");
+        state.groups.iter_mut().for_each(|group| group.replicas.retain(|replica| replica.node != C));
+        assert_eq!(verdict(&state), Some(Verdict::Release(C)));
+    }
 }
 
 #[test]
