@@ -39,6 +39,8 @@ const AUTHORITY: [&str; 3] = ["sslrootcert", "ssl-root-cert", "ssl-ca"];
 /// The environment variable that names the certificate authority if the URL does not. sqlx reads it, too.
 const AUTHORITY_VARIABLE: &str = "PGSSLROOTCERT";
 
+const ENCODE_PASSWORD: &str = "the URL is invalid, probably because of its password: there, write `/` as %2F, `?` as %3F and `#` as %23";
+
 /// Parses the URL. The text of an error does not contain the URL.
 pub(super) fn options(url: &str) -> Result<PgConnectOptions, sqlx::Error> {
     let (server, parameters) = url.split_once('?').unwrap_or((url, ""));
@@ -56,7 +58,13 @@ pub(super) fn options(url: &str) -> Result<PgConnectOptions, sqlx::Error> {
             warn!(event = "postgres_parameter_ignored", name);
         }
     }
-    let options = PgConnectOptions::from_str(&format!("{server}?{}", known.finish()))?;
+    let options = PgConnectOptions::from_str(&format!("{server}?{}", known.finish()));
+    let options = options.map_err(|error| {
+        // These characters end the host, so the parser takes a part of the password for the port.
+        let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let is_cut = after_scheme.split_once('@').is_some_and(|(user, _)| user.contains(['/', '?', '#']));
+        if is_cut { sqlx::Error::Configuration(ENCODE_PASSWORD.into()) } else { error }
+    })?;
     Ok(match options.get_ssl_mode() {
         // If an authority is named, the certificate is meant to be checked.
         PgSslMode::Require if names_authority => options.ssl_mode(PgSslMode::VerifyCa),
@@ -91,6 +99,16 @@ mod tests {
         assert_eq!(mode("?sslmode=require&sslrootcert=/etc/ca.pem"), "VerifyCa");
         assert_eq!(mode("?sslrootcert=/etc/ca.pem&sslmode=verify-full"), "VerifyFull");
         assert_eq!(mode("?connect_timeout=10&channel_binding=require"), "Prefer");
+    }
+
+    #[test]
+    fn a_password_that_breaks_the_url_gets_a_remedy() {
+        for (plain, encoded) in [("/", "%2F"), ("?", "%3F"), ("#", "%23")] {
+            let url = |character| format!("postgres://me:secret{character}word@db/chats");
+            let said = options(&url(plain)).unwrap_err().to_string();
+            assert!(said.contains(&format!("`{plain}` as {encoded}")) && !said.contains("secret"), "{said}");
+            assert_eq!(options(&url(encoded)).unwrap().get_host(), "db");
+        }
     }
 
     #[test]

@@ -73,6 +73,14 @@ fn files_to_be_written_for_the_wrong_hosts() {
 }
 
 #[test]
+fn images_that_would_break_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    for image in ["registry.example/fastpaca:", "*fastpaca"] {
+        rejected(&["plan", "--write", dir.path().to_str().unwrap(), "--image", image], "--image");
+    }
+}
+
+#[test]
 fn rules_and_nodes_that_do_not_exist() {
     rejected(&["explain", "nonsense"], "nonsense");
     rejected(&["check", "--url", "ftp://127.0.0.1:1"], "--node");

@@ -643,3 +643,16 @@ fn an_export_of_several_megabytes_needs_no_writable_directory() {
     let exported = succeeds(desk.run(&["export", "long", "short"]).env("TMPDIR", "/missing"));
     assert_eq!(exported.lines().count(), 2 + 101);
 }
+
+#[test]
+fn a_nan_in_the_first_line_is_named_without_the_advice_to_repeat_the_command() {
+    for (arguments, line) in [
+        (&["import"][..], r#"{"conversation":{"id":"a","metadata":{"score":NaN}}}"#),
+        (&["append", "a", "--ndjson"], r#"{"role":"user","content":NaN}"#),
+    ] {
+        let mut command = crate::run::command(arguments);
+        command.env("FASTPACA_URL", "http://127.0.0.1:0");
+        let said = text(&given(command, line.as_bytes()).stderr);
+        assert!(said.contains("write null instead") && !said.contains("use `fastpaca"), "{said}");
+    }
+}

@@ -7,7 +7,8 @@
 //! {"erasures":1,"cluster_id":"5f0c...","taken_at":"2026-11-21T08:05:00Z","forgotten_ms":0}
 //! ```
 
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -21,6 +22,11 @@ use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
 use crate::client::{Client, quorum};
 use crate::text;
+
+/// The largest list that is read. A cluster remembers at most four million erasures, which take less.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+/// The same for a pipe or a device, which must be read up to its limit to find that it is endless.
+const PIPE_BYTES_MAX: u64 = 128 << 20;
 
 pub(crate) struct List {
     pub(crate) erasures: Vec<Erasure>,
@@ -123,7 +129,19 @@ impl List {
     }
 
     pub(super) fn read(path: &Path) -> Result<List, Invalid> {
-        List::parse(fs::read(path).map_err(Invalid::because)?)
+        let file = File::open(path).map_err(Invalid::because)?;
+        let metadata = file.metadata().map_err(Invalid::because)?;
+        let most = if metadata.is_file() { FILE_BYTES_MAX } else { PIPE_BYTES_MAX };
+        let mut bytes = Vec::new();
+        if metadata.len() > most
+            || file.take(most + 1).read_to_end(&mut bytes).map_err(Invalid::because)? as u64 > most
+        {
+            let mib = most >> 20;
+            return Err(Invalid(format!(
+                "it has over {mib} MiB: name a file that `fastpaca erasures --since` wrote"
+            )));
+        }
+        List::parse(bytes)
     }
 
     pub(crate) fn parse(bytes: Vec<u8>) -> Result<List, Invalid> {
@@ -151,6 +169,8 @@ impl List {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// As release 0.6.0 writes it.

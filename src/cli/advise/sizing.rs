@@ -214,6 +214,9 @@ fn site(args: &PlanArgs, nodes: u64) -> Result<Site, Failed> {
     let plain = |text: &str| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic() && !"\"'\\$#{};".contains(c))
     };
+    if !args.image.starts_with(char::is_alphanumeric) || !args.image.ends_with(char::is_alphanumeric) {
+        return Err(BadInput::value("image", &args.image, "NAME, NAME:TAG or NAME@DIGEST").into());
+    }
     for (option, value) in [("image", &args.image), ("binary", &args.binary)] {
         if !plain(value) {
             return Err(BadInput::value(

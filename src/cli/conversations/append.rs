@@ -238,7 +238,11 @@ fn explained(error: String, input: &mut Input) -> String {
     if recognise::check_event(recognise::first_line(&beginning)).is_ok() {
         return format!("{error}. Nothing was appended");
     }
-    let seems = recognise::seems(&beginning);
+    let seems = if recognise::is_for(recognise::APPEND, &beginning) {
+        String::new()
+    } else {
+        recognise::seems(&beginning)
+    };
     format!("{error}{seems}. Nothing was appended: every line must be an event such as {EXAMPLE}")
 }
 

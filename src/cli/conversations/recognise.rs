@@ -7,6 +7,9 @@ use crate::formats::intake::Message;
 use crate::formats::json::{fields_of, get_field, items};
 use crate::formats::json_check;
 
+pub(crate) const IMPORT: &str = "fastpaca import";
+pub(crate) const APPEND: &str = "fastpaca append ID --ndjson";
+
 const EXPORT: &str = "an export of fastpaca";
 const MESSAGES: &str = "a list of messages";
 const CONVERSATIONS: &str = "a list of conversations";
@@ -67,6 +70,9 @@ pub(crate) fn json(line: &str) -> Result<&str, String> {
             "the file mixes CR and LF line ends: `tr '\\r' '\\n'` converts them".to_owned()
         }
         Category::Eof => "the JSON does not end on its line".to_owned(),
+        _ if is_unwritable_number(line.get(error.column().saturating_sub(1)..).unwrap_or_default()) => {
+            format!("JSON has no NaN or Infinity, as at column {}: write null instead", error.column())
+        }
         _ => {
             // Drop the line number from serde's error. It is always 1, because the text is a single line.
             let said = error.to_string();
@@ -76,6 +82,11 @@ pub(crate) fn json(line: &str) -> Result<&str, String> {
     })?;
     json_check::check(value.as_bytes(), 0).map_err(|fault| fault.to_string())?;
     Ok(value)
+}
+
+/// Python's `json` and pandas write these for missing values.
+fn is_unwritable_number(text: &str) -> bool {
+    text.starts_with("NaN") || text.starts_with("Infinity")
 }
 
 /// Describes the file that begins like this, as a text that follows an error; empty if it is not recognised.
@@ -95,8 +106,8 @@ pub(crate) fn described(beginning: &str) -> Option<String> {
 /// The command that loads a file of messages or an export that begins like this.
 pub(crate) fn way_to_load(beginning: &str) -> Option<String> {
     let command = match known(beginning)? {
-        EXPORT => "fastpaca import",
-        MESSAGES => "fastpaca append ID --ndjson",
+        EXPORT => IMPORT,
+        MESSAGES => APPEND,
         _ => return None,
     };
     Some(if beginning.trim_start().starts_with('[') {
@@ -106,6 +117,12 @@ pub(crate) fn way_to_load(beginning: &str) -> Option<String> {
     } else {
         format!("{command} < FILE")
     })
+}
+
+/// Whether `command` loads a file that begins like this as it is. An error of that command is then about a
+/// line, and not about the kind of the file.
+pub(crate) fn is_for(command: &str, beginning: &str) -> bool {
+    way_to_load(beginning).is_some_and(|way| way.starts_with(command))
 }
 
 fn known(beginning: &str) -> Option<&'static str> {
@@ -143,6 +160,8 @@ mod tests {
                 r#"{"role":"user","content":"\ud83d"}"#,
                 r"The escape \ud83d at byte 26 is half of a surrogate pair",
             ),
+            (r#"{"a":NaN}"#, "JSON has no NaN or Infinity, as at column 6: write null instead"),
+            (r#"{"a":-Infinity}"#, "JSON has no NaN or Infinity, as at column 7: write null instead"),
             ("hello", "expected value at column 1"),
             ("{}\r{}\r", "the file mixes CR and LF line ends: `tr '\\r' '\\n'` converts them"),
             (r#"{"content":"a"}"#, "role must be a non-empty string"),

@@ -7,11 +7,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryError};
 use tokio::time::{Instant, sleep};
 
-use super::rejection::{Operation, Rejection};
+use super::rejection::{OTHER_REGION, Operation, Rejection};
 use super::{Catalog, Name, PART_BYTES, next_part, parts};
 use crate::backup::{StorageError, StorageFault};
 
@@ -115,6 +116,10 @@ impl Bucket {
         let mut described = match request.map(|request| (request.status(), request.body())) {
             Some((Some(status), body)) => Rejection { operation, status, body: body.unwrap_or_default() }
                 .describe(self.credential_variables, &self.secrets),
+            // The client reports no status for a redirect without a location, which is how S3 rejects a region.
+            Some((None, _)) if !causes(error).any(|cause| cause.is::<HttpError>()) => {
+                StorageFault::Other.because(OTHER_REGION)
+            }
             Some((None, _)) => StorageFault::Unreachable
                 .because(format!("the request to the storage failed: {}", root_cause(error))),
             None => StorageFault::Other.because(root_cause(error).to_string()),

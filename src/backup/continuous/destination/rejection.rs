@@ -18,6 +18,7 @@ const NAME_CHARS_MAX: usize = 36;
 
 const NEEDS_CHECKSUM: &str =
     "the storage rejected the upload. If the bucket has Object Lock, set AWS_CHECKSUM_ALGORITHM=sha256";
+pub(super) const OTHER_REGION: &str = "the bucket is probably in another region: check AWS_REGION";
 const NEEDS_HOST: &str = "the storage expects the bucket's name in the host: set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true, and the bucket's own URL in AWS_ENDPOINT_URL";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +62,7 @@ impl Rejection<'_> {
                 (Other, "this machine's clock differs too much from the storage's")
             }
             (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
-                (Other, "the bucket is probably in another region: check AWS_REGION")
+                (Other, OTHER_REGION)
             }
             (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "ExpiredToken")
             | (StatusCode::UNAUTHORIZED, _) => {

@@ -122,7 +122,9 @@ fn check(input: &mut Input, options: &Options) -> Result<Checked, String> {
 /// be.
 fn explained(error: String, input: &mut Input) -> String {
     let beginning = input.beginning().unwrap_or_default();
-    if Beginning::read(recognise::first_line(&beginning)).is_some() {
+    if Beginning::read(recognise::first_line(&beginning)).is_some()
+        || recognise::is_for(recognise::IMPORT, &beginning)
+    {
         return format!("{error}. Nothing was imported");
     }
     if beginning.split_whitespace().collect::<String>() == "[]" {

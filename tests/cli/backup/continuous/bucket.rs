@@ -202,6 +202,19 @@ async fn a_response_that_repeats_the_credentials_is_not_printed() {
     }
 }
 
+/// Amazon S3 responds with a redirect that has no location.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_region_is_named() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(
+        axum::serve(listener, axum::Router::new().fallback(StatusCode::MOVED_PERMANENTLY)).into_future(),
+    );
+    let mut list = command(&["backups", "list", "s3://backups"]);
+    list.env_clear().env("AWS_ENDPOINT_URL", endpoint);
+    exits(list.env("AWS_ACCESS_KEY_ID", SECRET).env("AWS_SECRET_ACCESS_KEY", SECRET), 1, "check AWS_REGION");
+}
+
 /// The names of the files in a stand-in for a bucket.
 type Stored = Arc<Mutex<Vec<String>>>;
 

@@ -127,6 +127,7 @@ fn mistyped_arguments_are_named() {
         ("backups list unmounted", 1, "cannot list unmounted: it does not exist"),
         ("backups list az://bucket", 2, "must be a directory, s3://"),
         ("restore --from .", 1, "contains no file"),
+        ("restore --from . --erasures /dev/zero", 1, "/dev/zero: it has over 128 MiB"),
         ("restore --from . --at yesterday", 2, "a backup's number"),
     ] {
         exits(command(&Vec::from_iter(words.split(' '))).current_dir(dir.path()), code, cause);
