@@ -16,6 +16,7 @@ pub(crate) mod testing;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -120,7 +121,7 @@ pub(crate) struct Client {
     key: Option<String>,
     only_creates: bool,
     response_max: Duration,
-    idle: Mutex<Vec<Sender>>,
+    idle: Idle,
     /// Whether the node has responded before. If it has, it is worth retrying.
     was_reached: AtomicBool,
     /// Whether a retry was reported. Concurrent requests fail together, and one line is enough for all of
@@ -131,6 +132,8 @@ pub(crate) struct Client {
 
 type RequestBody = UnsyncBoxBody<Bytes, Infallible>;
 type Sender = SendRequest<RequestBody>;
+/// The connections that await their next request.
+type Idle = Arc<Mutex<Vec<Sender>>>;
 
 impl Client {
     /// Connects to `url`, or to the URL in the settings, or to the node that these settings would start.
@@ -157,7 +160,7 @@ impl Client {
         };
         let key = config.api_keys.first().map(|key| key.expose().to_owned());
         let response_max = RESPONSE_MAX;
-        let idle = Mutex::default();
+        let idle = Idle::default();
         let was_reached = AtomicBool::new(false);
         Ok(Client {
             node,
@@ -182,7 +185,7 @@ impl Client {
             key: self.key.clone(),
             only_creates: self.only_creates,
             response_max: self.response_max,
-            idle: Mutex::default(),
+            idle: Idle::default(),
             was_reached: AtomicBool::new(false),
             has_reported_retries: AtomicBool::new(false),
             reporter: self.reporter,
@@ -326,7 +329,15 @@ impl Client {
         let late = format!("no response within {} seconds", self.response_max.as_secs());
         let (response, sender) = responded.await.unwrap_or_else(|_| Err(self.no_response(&late)))?;
         let (http::response::Parts { status, headers, .. }, body) = response.into_parts();
-        Ok(Lines { status, headers, body, waiting: BytesMut::new(), from: self.name(), _sender: sender })
+        Ok(Lines {
+            status,
+            headers,
+            body,
+            waiting: BytesMut::new(),
+            from: self.name(),
+            sender: Some(sender),
+            idle: self.idle.clone(),
+        })
     }
 
     /// Sends a request and returns the head of the response. A status other than 2xx is an error.
@@ -512,8 +523,9 @@ pub(crate) struct Lines {
     body: Incoming,
     waiting: BytesMut,
     from: String,
-    /// Keeps the connection open.
-    _sender: Sender,
+    /// Keeps the connection open, and returns to `idle` at the end of the response.
+    sender: Option<Sender>,
+    idle: Idle,
 }
 
 impl Lines {
@@ -537,7 +549,10 @@ impl Lines {
                     self.waiting.extend_from_slice(frame.data_ref().map_or(&[], |data| data))
                 }
                 Ok(Some(Err(error))) => return Err(no_response(error.to_string())),
-                Ok(None) if self.waiting.is_empty() => return Ok(None),
+                Ok(None) if self.waiting.is_empty() => {
+                    self.idle.lock().extend(self.sender.take());
+                    return Ok(None);
+                }
                 Ok(None) => return Ok(Some(self.waiting.split().freeze())),
                 Err(_) => return Err(no_response(format!("silent for {} seconds", patience.as_secs()))),
             }

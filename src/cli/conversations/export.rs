@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use futures_util::future::join_all;
 use indicatif::ProgressBar;
 use tokio::task::spawn_blocking;
 
@@ -35,6 +36,11 @@ use crate::{files, progress};
 /// A conversation is buffered until it is complete: in memory up to this size, and beyond it in a temporary
 /// file.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// Number of conversations that are read concurrently, if they are small.
+const CONCURRENCY: usize = 32;
+/// The most events and bytes of a small conversation.
+const SMALL_EVENTS_MAX: u64 = 100;
+const SMALL_BYTES_MAX: usize = 1 << 20;
 /// The header that says at which version the exported conversation began.
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
@@ -82,8 +88,8 @@ pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
     if is_listed {
         let mut pages = listing();
         while let Some(page) = pages.next().await? {
-            for described in page {
-                export.add(&described, "").await?;
+            for conversations in page.chunks(CONCURRENCY) {
+                export.add_all(conversations).await?;
             }
         }
         export.missing.groups = rescue.lost(|_| true);
@@ -161,6 +167,37 @@ impl<'a> Export<'a> {
             Ok(described) => self.add(&described, fields).await,
             Err(error) => self.leave_out(id, Stopped::At(FailedAt::Node(error))).await,
         }
+    }
+
+    /// Exports conversations in their order. The small ones are read concurrently, which costs the node and
+    /// this command far less CPU.
+    async fn add_all(&mut self, conversations: &[Described]) -> Result<(), String> {
+        let small = join_all(conversations.iter().map(|described| self.read_if_small(described))).await;
+        let mut lines = Vec::new();
+        for (described, small) in conversations.iter().zip(small) {
+            if let Some(small) = small {
+                lines.extend(small);
+                self.bar.inc(described.conversation.last_seq);
+            } else {
+                self.out.pass(&std::mem::take(&mut lines)).await?;
+                self.add(described, "").await?;
+            }
+        }
+        self.out.pass(&lines).await
+    }
+
+    /// Returns the lines of a conversation. `None` if it is large or fails, which [`Self::add`] handles.
+    async fn read_if_small(&self, described: &Described) -> Option<Vec<u8>> {
+        if described.conversation.last_seq > SMALL_EVENTS_MAX {
+            return None;
+        }
+        let mut lines = Vec::new();
+        let mut write = |line: &[u8]| {
+            lines.extend_from_slice(line);
+            if lines.len() > SMALL_BYTES_MAX { Err("it is large".to_owned()) } else { Ok(()) }
+        };
+        one(self.rescue, described, "", self.is_compact, &mut write, &ProgressBar::hidden()).await.ok()?;
+        Some(lines)
     }
 
     /// Exports one conversation. `fields` are extra JSON fields for its first line, each with a leading
