@@ -51,6 +51,7 @@ fn printed(arguments: &[&str]) -> String {
 fn nginx(dir: &Path, config: &str) -> Command {
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let paths = kinds.map(|kind| format!("{kind}_temp_path {kind};")).concat();
+    let config = config.replace("/var/log/nginx/", "");
     fs::write(dir.join("test.conf"), config.replace("http {", &format!("http {{ {paths}"))).unwrap();
     let mut nginx =
         Command::new(support::skip::find("nginx").expect("the test has checked that it is installed"));

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use super::files::written;
 use super::{has, nginx};
-use support::client::Client;
+use support::client::{Client, http_client};
 use support::ports::free_port;
 use support::process::Process;
 use support::{small_node, test_dir, until};
@@ -95,14 +95,35 @@ async fn check_pipes(config: impl Fn(&Process, u16) -> String) {
     assert_eq!(stopped.outcome().await["status"], "stopped");
 }
 
+/// The configuration that `--write` makes, for a node and nginx's port.
+fn generated(server: &Process, port: u16) -> String {
+    let config = fs::read_to_string(written("1").path().join("nginx.conf")).unwrap();
+    let config = config.replace("127.0.0.1:4000", &server.address().to_string());
+    config.replace("listen 80", &format!("listen 127.0.0.1:{port}"))
+}
+
 #[tokio::test]
 async fn a_pipe_passes_the_generated_nginx() {
-    let generated = fs::read_to_string(written("1").path().join("nginx.conf")).unwrap();
-    check_pipes(|server, port| {
-        let config = generated.replace("127.0.0.1:4000", &server.address().to_string());
-        config.replace("listen 80", &format!("listen 127.0.0.1:{port}"))
-    })
-    .await;
+    check_pipes(generated).await;
+}
+
+#[tokio::test]
+async fn the_log_of_the_generated_nginx_leads_from_a_request_id_to_the_client() {
+    if !has("nginx") {
+        return;
+    }
+    let dir = test_dir();
+    let port = free_port();
+    let server = small_node(&dir).start().unwrap();
+    let _nginx = Nginx::start(dir.path(), &generated(&server, port));
+    until("nginx listens", async || TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
+    let request =
+        http_client().build().unwrap().get(format!("http://127.0.0.1:{port}/v1/conversations/diary"));
+    let response = request.send().await.unwrap();
+    let request_id = response.headers()["x-request-id"].to_str().unwrap();
+    let log = || fs::read_to_string(dir.path().join("access.log")).unwrap();
+    until("nginx logs the request", async || log().contains(request_id)).await;
+    assert!(log().contains(" 127.0.0.1 404 ") && !log().contains("diary"), "{}", log());
 }
 
 #[tokio::test]

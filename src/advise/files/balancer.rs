@@ -17,7 +17,10 @@ events {{
 }}
 
 http {{
-    access_log off;
+    # A node's access log has only this balancer's address. Its `request_id` finds the client's here.
+    # The path is left out, because it names conversations, and its query may have a token or a search.
+    log_format clients '$time_iso8601 $remote_addr $status $upstream_addr $upstream_http_x_request_id';
+    access_log /var/log/nginx/access.log clients buffer=64k flush=1s;
     server_tokens off;
 
     map $http_upgrade $connection_upgrade {{
