@@ -72,6 +72,32 @@ async fn lines_name_the_caller_and_nothing_private() {
 }
 
 #[tokio::test]
+async fn lines_have_the_source_of_a_fork_and_the_number_of_an_erasure_and_then_no_id() {
+    let dir = test_dir();
+    let mut server = start(&dir, "all");
+    let ask = async |method: Method, path: &str, body: Value, status: u16| {
+        let request = Client::of(&server).raw(method, path).bearer_auth(ROOT);
+        Response::of(request.json(&body)).await.expect(status).json
+    };
+    send(&server, ROOT, Method::POST, &format!("{CHAT}/events"), 201).await;
+    ask(Method::PUT, "/v1/conversations/fork", json!({"fork_of": {"id": "chat-1", "at_seq": 1}}), 201).await;
+    let redaction = ask(Method::DELETE, &format!("{CHAT}/events/1"), json!({}), 202).await;
+    let erasure = ask(Method::DELETE, &format!("{CHAT}?erase=true"), json!({}), 202).await;
+    send(&server, ROOT, Method::GET, &format!("{CHAT}/recall"), 200).await;
+
+    let fields = |line: &Value| json!([line["conversation_id"], line["fork_of"], line["erasure"]]);
+    assert_eq!(
+        Vec::from_iter(lines(&mut server)[1..].iter().map(fields)),
+        [
+            json!(["fork", "chat-1", null]),
+            json!([null, null, redaction["erasure"]]),
+            json!([null, null, erasure["erasure"]]),
+            json!([null, null, null]),
+        ]
+    );
+}
+
+#[tokio::test]
 async fn the_line_of_a_queued_message_names_its_conversation() {
     let dir = test_dir();
     let mut server = start(&dir, "all");

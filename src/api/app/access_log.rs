@@ -7,11 +7,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use axum::response::Response;
 use http::{Method, StatusCode};
 
 use crate::api::access::{Principal, RateLimit};
 use crate::api::routes::Found;
 use crate::config::{AccessLogLevel, Config};
+use crate::conversation::ConversationId;
 use crate::logging::ACCESS_TARGET;
 
 /// The rate limit for log lines that no other limit bounds: those about requests that have no valid
@@ -30,6 +32,29 @@ pub(super) struct AccessLog {
     dropped: AtomicU64,
 }
 
+/// What a handler tells the access log about a successful response.
+#[derive(Clone)]
+pub(in crate::api) enum Detail {
+    /// The request has begun the erasure or the redaction with this number.
+    Erasure(u64),
+    /// The conversation was copied from this one.
+    ForkOf(ConversationId),
+    /// The handler has not looked the conversation up, so it may have been erased.
+    Unchecked,
+}
+
+impl Detail {
+    pub(in crate::api) fn on(self, mut response: Response) -> Response {
+        response.extensions_mut().insert(self);
+        response
+    }
+
+    /// Whether logs and traces, which outlive an erasure, must leave out the conversation's ID.
+    pub(super) fn hides_id(&self) -> bool {
+        !matches!(self, Detail::ForkOf(_))
+    }
+}
+
 /// A request whose response is ready to be sent.
 pub(super) struct Served<'a> {
     pub caller: &'a Principal,
@@ -39,6 +64,7 @@ pub(super) struct Served<'a> {
     pub found: Found<'a>,
     pub status: StatusCode,
     pub error_code: Option<&'static str>,
+    pub detail: Option<&'a Detail>,
     pub request_id: &'a str,
     pub started: Instant,
 }
@@ -67,10 +93,12 @@ impl AccessLog {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        // The log must not name an erased conversation. The status alone does not identify an erasure,
-        // because a queued message receives `202` too.
-        let has_erased = *served.method == Method::DELETE && status == StatusCode::ACCEPTED;
-        let may_name = served.error_code.is_none() && !has_erased;
+        let may_name = served.error_code.is_none() && !served.detail.is_some_and(Detail::hides_id);
+        let (erasure, fork_of) = match served.detail {
+            Some(Detail::Erasure(number)) => (Some(*number), None),
+            Some(Detail::ForkOf(source)) => (None, Some(source.as_str())),
+            Some(Detail::Unchecked) | None => (None, None),
+        };
         let route = served.found.nearest();
         let conversation_id =
             route.filter(|_| may_name).and_then(|route| route.template.param(served.path, "id"));
@@ -81,6 +109,8 @@ impl AccessLog {
             method = method.get(..METHOD_BYTES_MAX).unwrap_or(method),
             path = route.map(|route| if may_name { served.path } else { route.path() }),
             conversation_id = conversation_id.as_deref(),
+            fork_of,
+            erasure,
             status = status.as_u16(),
             error_code = served.error_code,
             key = if matches!(caller, Principal::Root) { self.root_name } else { caller.key_name() },

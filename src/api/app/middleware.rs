@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::{Layer, ServiceExt, service_fn};
 
-use super::access_log::Served;
+use super::access_log::{Detail, Served};
 use super::request_ids::REQUEST_ID;
 use super::{App, leader_hint, reply_status};
 use crate::api::access::until_revoked;
@@ -121,8 +121,8 @@ impl App {
         if let Some(span) = &mut span {
             // Traces outlive an erasure, so a span omits the id of a conversation that is erased or does not
             // exist.
-            let has_erased = response.status() == StatusCode::ACCEPTED;
-            let is_nameless = has_erased || error.as_ref().is_some_and(|error| error.has_no_conversation());
+            let is_nameless = response.extensions().get().is_some_and(Detail::hides_id)
+                || error.as_ref().is_some_and(|error| error.has_no_conversation());
             let route = found.nearest().filter(|_| is_nameless).map(|route| route.path());
             describe(span, &method, route.unwrap_or(uri.path()), status, &request_id);
         }
@@ -135,6 +135,7 @@ impl App {
                 found,
                 status: response.status(),
                 error_code: error.as_ref().map(|error| error.code()),
+                detail: response.extensions().get(),
                 request_id: &request_id,
                 started,
             });

@@ -7,6 +7,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::shared_copy;
+use crate::api::app::access_log::Detail;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -34,6 +35,10 @@ pub(crate) async fn put(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let request::Settings { put, fork_of, expected } = request::Settings::parse(&body.bytes)?;
+    let source = fork_of.as_ref().map(|fork_of| match fork_of {
+        ForkOf::Log { id, .. } => id.clone(),
+        ForkOf::Shared(shared) => shared.id.clone(),
+    });
     // The futures of forks and shared copies are boxed, since few requests need them.
     let outcome = match fork_of {
         None => conditions.propose_or_create(&scope, &id, expected, Action::Put(put)).await?,
@@ -48,7 +53,13 @@ pub(crate) async fn put(
             Box::pin(shared_copy::create(&scope, &id, conditions, expected, &shared, put)).await?
         }
     };
-    settled(&scope, &id, outcome)
+    // A repeated request copies nothing, and its source may have been erased since.
+    let source = source.filter(|_| matches!(outcome, Outcome::Settled { created: true, .. }));
+    let response = settled(&scope, &id, outcome)?;
+    Ok(match source {
+        Some(source) => Detail::ForkOf(source).on(response),
+        None => response,
+    })
 }
 
 pub(crate) fn put_doc() -> Operation {
@@ -145,7 +156,8 @@ pub(crate) async fn delete(
     match conditions.propose(&scope, &id, expected, action).await? {
         Outcome::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
         Outcome::Erased { index } => {
-            Ok(response::json(StatusCode::ACCEPTED, &Erasing { erasure: erasure_number(&id, index) }))
+            let erasure = erasure_number(&id, index);
+            Ok(Detail::Erasure(erasure).on(response::json(StatusCode::ACCEPTED, &Erasing { erasure })))
         }
         other => Err(ApiError::unexpected(other)),
     }

@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::log_pages::{revision, unchanged, with_etag};
 use super::queue;
+use crate::api::app::access_log::Detail;
 use crate::api::error::ApiError;
 use crate::api::error::body::Range;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
@@ -115,7 +116,7 @@ pub(crate) async fn redact(
     summaries.dedup();
     let summaries = summaries.into_iter().map(Range::from).collect();
     let accepted = Redaction { erasure: erasure_number(&id, index), version, summaries };
-    Ok(response::json(StatusCode::ACCEPTED, &accepted))
+    Ok(Detail::Erasure(accepted.erasure).on(response::json(StatusCode::ACCEPTED, &accepted)))
 }
 
 /// An event that is to be redacted.

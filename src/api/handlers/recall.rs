@@ -9,6 +9,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::api::app::access_log::Detail;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
@@ -65,7 +66,11 @@ pub(crate) async fn recall(
             let searched = scan(&scope, &id, &query, before, &converted, options).await?;
             compute(move || result.search(&query, searched, offset)).await?
         }
-        (None, None) => result.usage(),
+        (None, None) => {
+            return Ok(
+                Detail::Unchecked.on(response::json(StatusCode::OK, &RecallResult { text: result.usage() }))
+            );
+        }
     };
     Ok(response::json(StatusCode::OK, &RecallResult { text }))
 }

@@ -7,6 +7,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::overflow::{self, OverflowRecorded};
+use crate::api::app::access_log::Detail;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -58,7 +59,8 @@ pub(crate) async fn report(
             .await
             .map(|_| Recovery::default())?,
     };
-    Ok(response::json(StatusCode::OK, &recovery))
+    // Most reports are judged without reading the conversation.
+    Ok(Detail::Unchecked.on(response::json(StatusCode::OK, &recovery)))
 }
 
 /// Records that the client is about to send a probe. If the same probe was announced before, it led to no
