@@ -74,8 +74,8 @@ pub use self::types::control::{
     TaskReport, UpgradeStatus, ZoneObstacle, ZoneStatus,
 };
 pub use self::types::erasures::{
-    AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, MemberReports, Obstacle,
-    erasure_number, rounded,
+    AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, IdUse, MemberReports,
+    Obstacle, erasure_number, rounded,
 };
 pub use self::types::errors::{ReadError, Unavailable, UnknownOutcome, WriteError};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};

@@ -656,3 +656,36 @@ fn a_nan_in_the_first_line_is_named_without_the_advice_to_repeat_the_command() {
         assert!(said.contains("write null instead") && !said.contains("use `fastpaca"), "{said}");
     }
 }
+
+const ONE_CHAT: &str = "{\"conversation\":{\"id\":\"app/a\"}}\n{\"role\":\"user\",\"content\":\"hello\"}\n";
+
+#[test]
+fn an_import_with_the_key_of_an_application_leaves_out_an_erased_chat() {
+    let dir = test_dir();
+    let keys = dir.path().join("keys.toml");
+    let secret = support::word();
+    fs::write(&keys, format!("[app]\nsecret = '{secret}'\nrights = ['write']\nprefix = 'app/'\n")).unwrap();
+    let server = small_node(&dir).with_env("FASTPACA_API_KEY", "root").with_env("FASTPACA_KEYS_FILE", keys);
+    let server = server.start().unwrap();
+    let as_application = |arguments: &[&str]| {
+        let mut command = asking(&server, arguments);
+        command.env("FASTPACA_API_KEY", &secret);
+        command
+    };
+    assert!(fed(as_application(&["import"]), ONE_CHAT).starts_with("imported 1 "));
+    succeeds(&mut as_application(&["erase", "app/a"]));
+    assert!(fed(as_application(&["import"]), ONE_CHAT).starts_with("imported 0 "));
+    fails(&mut as_application(&["get", "app/a"]), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_stops_if_the_server_does_not_tell_what_was_erased() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new()).into_future());
+    let output = given(crate::run::command(&["import", "--url", &url]), ONE_CHAT.as_bytes());
+    assert!(
+        output.status.code() == Some(1) && text(&output.stderr).contains("--include-erased"),
+        "{output:?}"
+    );
+}

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::listing;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Params, PieceBody};
+use crate::api::extract::{AcceptsJson, Id, Params, PieceBody};
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
@@ -107,6 +107,11 @@ pub(crate) async fn erasures(
     }
     json.raw("}");
     Ok(response::respond(StatusCode::OK, json))
+}
+
+/// Whether an ID is taken, erased or free. An import asks before it creates a conversation.
+pub(crate) async fn id_use(State(scope): State<Scope>, Id(id): Id) -> Result<Response, ApiError> {
+    Ok(response::json(StatusCode::OK, &scope.app.shards.id_use(&id).await?))
 }
 
 /// Applies an encoded command that restores a piece of a conversation, or erasures. Other commands are

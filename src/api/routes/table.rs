@@ -124,6 +124,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/internal/conversations", Backup, Work, internal::conversations),
         route(GET, "/internal/erasures", Backup, Work, internal::erasures),
         route(GET, "/internal/inventory", Backup, Work, internal::inventory),
+        route(GET, "/internal/ids/{id}", Write, Work, internal::id_use),
         route(POST, "/internal/restore", Root, Work, internal::restore),
         route(POST, "/internal/scrub", Operate, Operator, node_tasks::scrub),
         route(GET, "/internal/lost", Backup, Operator, node_tasks::list_lost),

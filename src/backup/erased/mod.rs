@@ -168,7 +168,7 @@ pub(crate) fn why_forgotten(until: &str) -> String {
 pub(crate) async fn remembered(rescue: &Rescue<'_>) -> Result<Remembered, BackupError> {
     let groups = rescue.groups().0;
     let pages = stream::iter(groups.clone()).map(async |group| {
-        match of_group(async |path| rescue.get(path).await, group, 0).await {
+        match of_group(async |path| rescue.get(path).await, group).await {
             Err(error) => rescue.lose([group], &rescue.reason(error).await?).map(|()| Default::default()),
             found => found,
         }
@@ -181,21 +181,19 @@ pub(crate) async fn remembered(rescue: &Rescue<'_>) -> Result<Remembered, Backup
     Ok(Remembered { erasures, applied, forgotten_ms })
 }
 
-/// Returns what a group remembers of erasures, as one page. It begins after the position `after`,
-/// and its `next` is the position after which later erasures will follow.
+/// Returns what a group remembers of erasures, as one page.
 async fn of_group(
     get: impl AsyncFn(&str) -> Result<Bytes, ClientError>,
     group: u16,
-    mut after: u64,
 ) -> Result<Page, ClientError> {
-    let mut all = Vec::new();
+    let (mut all, mut after) = (Vec::new(), 0);
     loop {
         let path = format!("/internal/erasures?group={group}&after={after}");
         let mut page: Page = responses::parse(&get(&path).await?, &path)?;
         all.extend(page.erasures.drain(..).map(|erasure| Erasure { group: Some(group), ..erasure }));
         match page.next {
             Some(next) => after = next,
-            None => return Ok(Page { erasures: all, next: Some(after), ..page }),
+            None => return Ok(Page { erasures: all, ..page }),
         }
     }
 }

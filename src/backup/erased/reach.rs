@@ -7,7 +7,7 @@
 //! restored cluster inherits only the erasure's version, so that another run can restore the conversation.
 
 use std::collections::btree_map::Entry as Slot;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use super::withdrawn::Withdrawals;
 use super::{Applied, CONCURRENCY, Erasure, ErasureSet, milliseconds, of_group};
 use crate::archive::ArchivedErasure;
 use crate::backup::{BackupError, Invalid};
-use crate::client::{Client, ClientError};
+use crate::client::Client;
 use crate::clock::now_ms;
 use crate::conversation::{ConversationId, ERASURES_KEPT_MS, Identity, Likeness, RestoredErasure, Saved};
-use crate::shards::placement::{GROUPS, group_of};
+use crate::shards::placement::GROUPS;
 
 /// No conversation has this identity. An erasure with it reaches none, but the versions of its ID continue
 /// above it, and imports leave the ID out.
@@ -38,8 +38,6 @@ pub(crate) struct Erased {
     pub(crate) withdrawals: Withdrawals,
     /// What was erased up to this time may be missing.
     pub(super) forgotten_ms: u64,
-    /// For each group of the target cluster, the position up to which its erasures are known.
-    read_upto: HashMap<u16, u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -167,21 +165,11 @@ impl Erased {
     /// Adds all erasures of the cluster that is being filled.
     pub(crate) async fn add_target(&mut self, client: &Client) -> Result<(), BackupError> {
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
-        let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(CONCURRENCY);
+        let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group)).buffered(CONCURRENCY);
         while let Some(page) = groups.try_next().await? {
             self.add(&page.erasures, &Source::Target)?;
         }
         Ok(())
-    }
-
-    /// Adds what the group of this conversation has erased since the last call.
-    pub(crate) async fn catch_up(&mut self, client: &Client, id: &ConversationId) -> Result<(), ClientError> {
-        let group = group_of(id);
-        let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
-        let page = of_group(get, group, self.read_upto.get(&group).copied().unwrap_or(0)).await?;
-        self.read_upto.extend(page.next.map(|next| (group, next)));
-        self.add(&page.erasures, &Source::Target)
-            .map_err(|Invalid(why)| ClientError::Unreadable { what: "/internal/erasures".to_owned(), why })
     }
 
     /// Adds the erasures of an archive that is being restored. An archive cannot tell which erasures it has

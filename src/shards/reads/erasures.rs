@@ -4,6 +4,8 @@
 
 use futures_util::future::join_all;
 
+use super::read::none;
+use crate::conversation::{ConversationId, PROTOCOL_21};
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -11,13 +13,24 @@ use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::META_GROUP;
 use crate::shards::routing::route::Route;
 use crate::shards::routing::search::Search;
-use crate::shards::{Erased, ErasurePage, ErasuresQuery, ReadError, Shards, Unavailable};
-use crate::store::StoreError;
+use crate::shards::types::request::{ReadRequest, ReadResponse};
+use crate::shards::{Erased, ErasurePage, ErasuresQuery, IdUse, ReadError, ReadOptions, Shards, Unavailable};
+use crate::store::{GroupStore, StoreError};
 
 /// About how many erasures to look at for one page.
 const PAGE: usize = 1_000;
 
 impl Shards {
+    /// Tells an import whether it would bring an erased conversation back.
+    pub async fn id_use(&self, id: &ConversationId) -> Result<IdUse, ReadError> {
+        self.check_known(PROTOCOL_21)?;
+        match self.ask(id, ReadOptions::default(), ReadRequest::IdUse).await? {
+            Some(ReadResponse::IdUse(found)) => Ok(found),
+            other => none(other)?
+                .ok_or_else(|| ReadError::Internal("another node sent nothing about an ID".into())),
+        }
+    }
+
     /// Returns a page of a group's erasures.
     pub async fn erasures(&self, query: ErasuresQuery) -> Result<ErasurePage, ReadError> {
         let attached = self.attached()?;
@@ -85,6 +98,13 @@ impl Attached {
         let page = run_blocking(move || page(&*replica, query)).await;
         page.map_err(|error| Unavailable::Reported(error.to_string()).into())
     }
+}
+
+pub(super) fn id_use(store: &GroupStore, id: &ConversationId) -> Result<IdUse, StoreError> {
+    if store.read(id, |_, _| ())?.is_some() {
+        return Ok(IdUse::Taken);
+    }
+    Ok(if store.was_erased_beyond(id, 0)? { IdUse::Erased } else { IdUse::Free })
 }
 
 fn page(replica: &dyn LocalReplica, query: ErasuresQuery) -> Result<ErasurePage, StoreError> {

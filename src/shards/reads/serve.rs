@@ -8,6 +8,7 @@ use super::checkpoints::checkpoints;
 use super::compaction::{compaction, harm};
 use super::compared::compared;
 use super::edits::edits;
+use super::erasures::id_use;
 use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
 use super::sent::sent;
@@ -130,6 +131,7 @@ impl Shards {
             ReadRequest::Said(ref query) => {
                 self.serve_said(bodies().within(memory), query).await?.map(ReadResponse::Said)
             }
+            ReadRequest::IdUse => Some(ReadResponse::IdUse(id_use(store, id)?)),
             ReadRequest::Queue => {
                 replies::serve_queue(bodies().within(memory)).await?.map(ReadResponse::Queue)
             }

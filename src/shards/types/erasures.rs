@@ -60,6 +60,16 @@ pub enum Obstacle {
     Forks,
 }
 
+/// Whether a conversation has an ID. Nodes send it to each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IdUse {
+    Taken,
+    /// None has it, and the group remembers that one was erased or has expired.
+    Erased,
+    Free,
+}
+
 /// Asks for erasures of a group. Nodes send it to each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasuresQuery {

@@ -18,7 +18,7 @@ use crate::conversation::{
     QueuePage, RepliesPage, SummaryDraft,
 };
 use crate::shards::others::host::{SaidPage, SaidQuery};
-use crate::shards::{ComparedLog, ComparedQuery, Edits, SentPage, SentQuery};
+use crate::shards::{ComparedLog, ComparedQuery, Edits, IdUse, SentPage, SentQuery};
 
 /// A read of one conversation. Its response is the variant of [`ReadResponse`] at the same position.
 #[derive(Debug, Serialize, Deserialize)]
@@ -86,6 +86,8 @@ pub(in crate::shards) enum ReadRequest {
     },
     Sent(SentQuery),
     Said(SaidQuery),
+    /// Since protocol 21. Also served if the conversation does not exist.
+    IdUse,
 }
 
 impl ReadRequest {
@@ -127,6 +129,7 @@ pub(in crate::shards) enum ReadResponse {
     Inventory(InventoryPage),
     Sent(SentPage),
     Said(SaidPage),
+    IdUse(IdUse),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

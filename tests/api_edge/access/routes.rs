@@ -85,6 +85,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /internal/conversations", &["backup"]),
     ("GET /internal/erasures", &["backup"]),
     ("GET /internal/inventory", &["backup"]),
+    ("GET /internal/ids/{id}", &[WRITERS]),
     ("POST /internal/restore", &[]),
     ("POST /internal/scrub", &["operator"]),
     ("GET /internal/lost", &["backup"]),

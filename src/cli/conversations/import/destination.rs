@@ -11,9 +11,10 @@ use super::report::Stopped;
 use crate::backup::erased::Erased;
 use crate::cli::conversations::put::SettingsArgs;
 use crate::cli::remark;
-use crate::client::{Client, ClientError, path_of};
+use crate::client::{Client, ClientError, encoded, path_of};
 use crate::conversation::ConversationId;
 use crate::formats::json::{fields_of, get_field};
+use crate::shards::IdUse;
 
 #[derive(Debug, Args)]
 pub(super) struct Options {
@@ -84,37 +85,41 @@ pub(super) struct Destination<'a> {
     pub(super) client: &'a Client,
     pub(super) options: &'a Options,
     erased: Erased,
-    /// Whether to ask the cluster what it has erased.
-    asks_for_erasures: bool,
 }
 
 impl<'a> Destination<'a> {
     pub(super) fn new(client: &'a Client, options: &'a Options) -> Result<Destination<'a>, String> {
         let erased = Erased::of_files(&options.erasures)?;
         erased.warnings().for_each(|warning| remark(&warning));
-        Ok(Destination { client, options, erased, asks_for_erasures: !options.include_erased })
+        Ok(Destination { client, options, erased })
     }
 
     /// Looks up the conversation. `None` if it must be created. Fails with [`Stopped::Erased`] if it was
     /// erased and must not be created again.
-    pub(super) async fn find(&mut self, id: &str) -> Result<Option<Existing>, Stopped> {
+    pub(super) async fn find(&self, id: &str) -> Result<Option<Existing>, Stopped> {
         let parsed = ConversationId::parse(id).map_err(|error| Stopped::Unfit(error.to_string()))?;
-        match self.client.read(&path_of(id)).await {
-            Err(ClientError::Rejected { status: 404, .. }) => {}
-            existing => return Ok(Some(existing.map_err(|error| error.about(id))?)),
+        if self.options.include_erased {
+            return self.read(id).await;
         }
         // Asked for each conversation, because users go on erasing while a long import runs.
-        if self.asks_for_erasures {
-            match self.erased.catch_up(self.client, &parsed).await {
-                Err(ClientError::Rejected { status: 403, .. }) => {
-                    remark(
-                        "warning: the key lacks the right `backup`, so erased conversations may be imported again",
-                    );
-                    self.asks_for_erasures = false;
-                }
-                caught_up => caught_up?,
-            }
+        match self.client.read(&format!("/internal/ids/{}", encoded(id))).await {
+            // If it is gone by now, it has just been erased.
+            Ok(IdUse::Taken) => self.read(id).await?.map(Some).ok_or(Stopped::Erased),
+            Ok(IdUse::Free) if !self.erased.has(&parsed, 0) => Ok(None),
+            Ok(IdUse::Free | IdUse::Erased) => Err(Stopped::Erased),
+            Err(ClientError::Rejected { status: 404, .. }) => Err(Stopped::Failed(format!(
+                "{} does not tell whether a conversation was erased: upgrade it, or let /internal/ids/ pass your \
+                 proxy. --include-erased imports without that check",
+                self.client.name()
+            ))),
+            Err(error) => Err(error.about(id).into()),
         }
-        if self.erased.has(&parsed, 0) { Err(Stopped::Erased) } else { Ok(None) }
+    }
+
+    async fn read(&self, id: &str) -> Result<Option<Existing>, Stopped> {
+        match self.client.read(&path_of(id)).await {
+            Err(ClientError::Rejected { status: 404, .. }) => Ok(None),
+            existing => Ok(Some(existing.map_err(|error| error.about(id))?)),
+        }
     }
 }

@@ -19,7 +19,7 @@ use crate::cli::show::on_one_line;
 use crate::conversation::ConversationId;
 use crate::progress;
 
-pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input) -> Result<Report, String> {
+pub(super) async fn import(destination: &Destination<'_>, input: &mut Input) -> Result<Report, String> {
     let checked = check(input, destination.options).map_err(|error| explained(error, input))?;
     let bar = progress::bytes("importing", input.bytes());
     input.go_to_begin()?;
@@ -50,7 +50,7 @@ pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input)
 }
 
 async fn import_tree(
-    destination: &mut Destination<'_>,
+    destination: &Destination<'_>,
     id: &str,
     first: &Line,
     input: &mut Input,

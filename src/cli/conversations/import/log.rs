@@ -58,7 +58,7 @@ pub(super) struct Begun<'a> {
 impl<'a> Begun<'a> {
     /// Creates the conversation, or applies the settings to an existing one that has not changed since.
     pub(super) async fn from(
-        destination: &mut Destination<'a>,
+        destination: &Destination<'a>,
         id: &str,
         mut settings: ConversationFields<'_>,
     ) -> Result<Begun<'a>, Stopped> {

@@ -48,7 +48,7 @@ pub(crate) struct ImportArgs {
 
 pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    let destination = &mut Destination::new(&client, &args.options)?;
+    let destination = &Destination::new(&client, &args.options)?;
     let path = args.file.as_deref();
     let report = if let Some(folder) = path.filter(|path| path.is_dir()) {
         products::import(destination, Archive::folder(folder)?).await?

@@ -159,10 +159,7 @@ fn chats_in(value: Json<'_>) -> impl Iterator<Item = Json<'_>> {
 }
 
 /// Imports all chats. A chat that cannot be read or stored is reported, and the others are still imported.
-pub(super) async fn import(
-    destination: &mut Destination<'_>,
-    mut archive: Archive,
-) -> Result<Report, String> {
+pub(super) async fn import(destination: &Destination<'_>, mut archive: Archive) -> Result<Report, String> {
     let files = archive.files_with_chats()?;
     let bar = progress::bytes("importing", files.iter().map(|file| file.size).sum());
     let mut store = archive.store.clone();
@@ -207,7 +204,7 @@ fn named(chat: Json<'_>, options: &Options) -> String {
 }
 
 struct Import<'a, 'd> {
-    destination: &'a mut Destination<'d>,
+    destination: &'a Destination<'d>,
     archive: Archive,
     library: Library,
     report: Report,
