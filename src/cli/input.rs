@@ -126,9 +126,24 @@ impl Input {
 
     /// Continues at `position`.
     pub(super) fn go_to(&mut self, position: InputPosition) -> Result<(), String> {
-        self.source.seek(SeekFrom::Start(position.offset)).map_err(|error| error.to_string())?;
+        // A relative seek keeps the buffer. Most seeks go back by one line.
+        let offset = self.source.stream_position().map_err(|error| error.to_string())?;
+        let distance = position.offset.cast_signed() - offset.cast_signed();
+        self.source.seek_relative(distance).map_err(|error| error.to_string())?;
         self.at = position;
         Ok(())
+    }
+
+    /// Copies the lines from `begin` up to the current position into memory. They keep their numbers.
+    pub(super) fn copy_from(&mut self, begin: InputPosition) -> Result<Input, String> {
+        let (at, end) = (self.at, self.at.offset - begin.offset);
+        let mut bytes = vec![0; end as usize];
+        self.go_to(begin)?;
+        self.source.read_exact(&mut bytes).map_err(|error| error.to_string())?;
+        self.at = at;
+        let source: Box<dyn Source> = Box::new(io::Cursor::new(bytes));
+        let begin = InputPosition { offset: 0, lines: begin.lines };
+        Ok(Input { source: BufReader::new(source), begin, end, line_end: self.line_end, at: begin })
     }
 
     pub(super) fn go_to_begin(&mut self) -> Result<(), String> {

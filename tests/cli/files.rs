@@ -689,3 +689,22 @@ async fn an_import_stops_if_the_server_does_not_tell_what_was_erased() {
         "{output:?}"
     );
 }
+
+#[test]
+fn small_and_large_chats_keep_their_events_and_their_order_through_an_import_and_an_export() {
+    let desk = Desk::new();
+    let chat = |number: usize, events: usize| {
+        let first = json!({"conversation": {"id": format!("chat-{number:03}")}});
+        let event = |seq| support::client::message(&format!("{number}.{seq} {}", "word ".repeat(400)));
+        String::from_iter([first].into_iter().chain((0..events).map(event)).map(|line| format!("{line}\n")))
+    };
+    let whole = |number| chat(number, if number % 40 == 7 { 150 } else { 3 });
+    let expected: String = (0..90).map(whole).collect();
+    // The first chat occurs twice in a row, and is longer the second time.
+    fed(desk.run(&["import"]), chat(0, 1) + &expected);
+    let outline = |file: &str| {
+        let key = |line: Value| line.get("parts").unwrap_or(&line["conversation"]["id"]).clone();
+        Vec::from_iter(file.lines().map(json_of).map(key))
+    };
+    assert!(outline(&succeeds(&mut desk.run(&["export", "--all"]))) == outline(&expected));
+}

@@ -1,7 +1,10 @@
 //! Reads a file of JSON lines: each line that [begins](super::beginning) a conversation, and its events.
 
 use std::collections::BTreeMap;
+use std::mem;
 
+use futures_util::future::join_all;
+use indicatif::ProgressBar;
 use serde::Deserialize;
 
 use super::beginning::{Beginning, ConversationFields};
@@ -19,47 +22,106 @@ use crate::cli::show::on_one_line;
 use crate::conversation::ConversationId;
 use crate::progress;
 
+/// Number of small conversations that are stored concurrently.
+const CONCURRENCY: usize = 32;
+/// The most bytes in the lines of a small conversation.
+const SMALL_BYTES_MAX: u64 = 256 << 10;
+
 pub(super) async fn import(destination: &Destination<'_>, input: &mut Input) -> Result<Report, String> {
     let checked = check(input, destination.options).map_err(|error| explained(error, input))?;
     let bar = progress::bytes("importing", input.bytes());
     input.go_to_begin()?;
-    let mut report = Report::default();
-    while let Some(line) = input.next()? {
-        let fields = fields_in(&line)?;
-        let id = destination.options.id(&fields.id()?);
-        let had_checkpoints = fields.had_checkpoints;
-        let result = if checked.trees.contains_key(&line.number) {
-            import_tree(destination, &id, &line, input).await
-        } else {
-            async { Begun::from(destination, &id, fields).await?.import(input, &bar).await }.await
-        };
-        if let (Err(Stopped::Unfit(why)), 1) = (&result, checked.conversations) {
-            return Err(format!("{}: {why}", on_one_line(&id)));
+    let mut import = Import { destination, checked, bar, report: Report::default() };
+    let mut small: Vec<(Chat, Input)> = Vec::new();
+    while let Some(first) = input.next()? {
+        let fields = fields_in(&first)?;
+        let (id, had_checkpoints) = (destination.options.id(&fields.id()?), fields.had_checkpoints);
+        let chat = Chat { first, id, had_checkpoints };
+        let events = copy_if_small(&chat, input)?;
+        // An ID that occurs again must find what its earlier lines have stored.
+        if events.is_none()
+            || small.len() == CONCURRENCY
+            || small.iter().any(|(other, _)| other.id == chat.id)
+        {
+            import.store_all(mem::take(&mut small)).await?;
         }
-        report.without_checkpoints += u64::from(had_checkpoints && result.is_ok());
-        bar.suspend(|| report.add(&format!("line {}: {id}", line.number), result))?;
-        // Skip the conversation's remaining lines, in case its import stopped early.
-        while next_line(input)?.is_some() {}
-        bar.set_position(input.read_bytes());
+        if let Some(events) = events {
+            small.push((chat, events));
+        } else {
+            let result = import.store(&chat, input, &import.bar).await;
+            import.count(&chat, result)?;
+            // Skip the conversation's remaining lines, in case its import stopped early.
+            while next_line(input)?.is_some() {}
+        }
+        import.bar.set_position(input.read_bytes());
     }
-    bar.finish_and_clear();
-    if checked.conversations == 0 {
+    import.store_all(small).await?;
+    import.bar.finish_and_clear();
+    if import.checked.conversations == 0 {
         remark("warning: the input is empty");
     }
-    Ok(report)
+    Ok(import.report)
 }
 
-async fn import_tree(
-    destination: &Destination<'_>,
-    id: &str,
-    first: &Line,
-    input: &mut Input,
-) -> Result<Imported, Stopped> {
-    let fields = fields_in(first)?;
-    let tree = parents::read(first, &fields, input)?;
-    let existing = destination.find(id).await?;
-    let load = Load::new(destination, id, &tree, None, |event| text_digest_of(event));
-    load.run(existing, &fields, |placed| placed.message.clone()).await
+struct Import<'a> {
+    destination: &'a Destination<'a>,
+    checked: Checked,
+    bar: ProgressBar,
+    report: Report,
+}
+
+/// A conversation of the file.
+struct Chat {
+    /// The line that begins it.
+    first: Line,
+    id: String,
+    had_checkpoints: bool,
+}
+
+impl Import<'_> {
+    /// Stores conversations concurrently. Their writes share the flushes of the disk, which costs far less
+    /// CPU.
+    async fn store_all(&mut self, mut chats: Vec<(Chat, Input)>) -> Result<(), String> {
+        let hidden = ProgressBar::hidden();
+        let results =
+            join_all(chats.iter_mut().map(|(chat, events)| self.store(chat, events, &hidden))).await;
+        chats.iter().zip(results).try_for_each(|((chat, _), result)| self.count(chat, result))
+    }
+
+    /// Stores a conversation, whose events are the next lines of `input`.
+    async fn store(&self, chat: &Chat, input: &mut Input, bar: &ProgressBar) -> Result<Imported, Stopped> {
+        let Chat { first, id, .. } = chat;
+        let fields = fields_in(first)?;
+        if !self.checked.trees.contains_key(&first.number) {
+            return Begun::from(self.destination, id, fields).await?.import(input, bar).await;
+        }
+        let tree = parents::read(first, &fields, input)?;
+        let existing = self.destination.find(id).await?;
+        let load = Load::new(self.destination, id, &tree, None, |event| text_digest_of(event));
+        load.run(existing, &fields, |placed| placed.message.clone()).await
+    }
+
+    /// Adds a result to the report. Fails if the import cannot continue.
+    fn count(&mut self, chat: &Chat, result: Result<Imported, Stopped>) -> Result<(), String> {
+        let Chat { first, id, had_checkpoints } = chat;
+        if let (Err(Stopped::Unfit(why)), 1) = (&result, self.checked.conversations) {
+            return Err(format!("{}: {why}", on_one_line(id)));
+        }
+        self.report.without_checkpoints += u64::from(*had_checkpoints && result.is_ok());
+        self.bar.suspend(|| self.report.add(&format!("line {}: {id}", first.number), result))
+    }
+}
+
+/// Reads the events of a small conversation into memory. For a large one, `input` stays before its events.
+fn copy_if_small(chat: &Chat, input: &mut Input) -> Result<Option<Input>, String> {
+    let begin = input.position();
+    let last_byte = (input.read_bytes() + SMALL_BYTES_MAX).saturating_sub(chat.first.text.len() as u64);
+    while input.read_bytes() <= last_byte {
+        if next_line(input)?.is_none() {
+            return input.copy_from(begin).map(Some);
+        }
+    }
+    input.go_to(begin).map(|()| None)
 }
 
 /// Reads a line that was found to begin a conversation.
