@@ -77,7 +77,7 @@ impl Batches {
 }
 
 /// Distinguishes a conversation from a later one that reuses its id after an erasure.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Generation {
     pub(crate) created_at: String,
     /// The newest version that is known.
@@ -98,6 +98,8 @@ pub(crate) struct Run<'a> {
     /// Whether the lines come from an export, which adds fields, so that they need the larger limits of
     /// `copy=true`.
     pub(super) is_copy: bool,
+    /// The settings with which the next batch creates the conversation, as JSON.
+    create: Option<String>,
     /// The last line that is stored; 0 if none is.
     line: u64,
     /// The position of a batch whose response was lost, so that it may or may not be stored.
@@ -117,6 +119,7 @@ impl<'a> Run<'a> {
             done,
             keeps_ids: false,
             is_copy: false,
+            create: None,
             line: 0,
             lost: None,
         }
@@ -125,6 +128,11 @@ impl<'a> Run<'a> {
     /// Restricts the run to this generation of the conversation.
     pub(crate) fn only_in(self, generation: Generation) -> Run<'a> {
         Run { generation: Some(generation), ..self }
+    }
+
+    /// Lets the first batch create the conversation with these settings.
+    pub(crate) fn creating(self, settings: &str) -> Run<'a> {
+        Run { create: Some(settings.to_owned()), ..self }
     }
 
     /// The next run with these lines. `last` is their last batch: if the server knows it from a run, that run
@@ -164,6 +172,7 @@ impl<'a> Run<'a> {
                 return Err(self.explain(batch, error));
             }
         };
+        self.create = None;
         let response: Value = parse(&response, &path_of(&self.id))?;
         if let (Some(generation), Some(version)) = (&mut self.generation, response["version"].as_u64()) {
             generation.version = version;
@@ -213,7 +222,8 @@ impl<'a> Run<'a> {
 
     async fn append(&self, batch: &Batch) -> Result<bytes::Bytes, ClientError> {
         let Some(Generation { created_at, version }) = &self.generation else {
-            return self.post(batch, self.repetition, "").await;
+            let create = self.create.as_ref().map(|settings| format!(r#","create":{settings}"#));
+            return self.post(batch, self.repetition, &create.unwrap_or_default()).await;
         };
         let mut version = *version;
         let mut attempts = 1;

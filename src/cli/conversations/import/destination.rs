@@ -32,7 +32,7 @@ pub(super) struct Options {
     erasures: Vec<PathBuf>,
     /// Import conversations again although they were erased here, or have expired.
     #[arg(long, conflicts_with = "erasures")]
-    include_erased: bool,
+    pub(super) include_erased: bool,
     /// Count each conversation's `expires_in_seconds` from now, instead of from its last change.
     #[arg(long)]
     pub(super) restart_expiry: bool,

@@ -93,7 +93,7 @@ impl Import<'_> {
         let Chat { first, id, .. } = chat;
         let fields = fields_in(first)?;
         if !self.checked.trees.contains_key(&first.number) {
-            return Begun::from(self.destination, id, fields).await?.import(input, bar).await;
+            return Begun::from(self.destination, id, fields, input.bytes()).await?.import(input, bar).await;
         }
         let tree = parents::read(first, &fields, input)?;
         let existing = self.destination.find(id).await?;

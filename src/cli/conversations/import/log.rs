@@ -29,11 +29,17 @@ use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, path_of};
 const ERASURE_FORGOTTEN: &str = "was erased, but this cluster does not remember that. So a restore that applies \
     the erasure leaves the conversation out again: import it with --prefix instead";
 
-/// A conversation that has been created or found, and is ready for the imported events.
+/// The most bytes in the events of a conversation that is created together with them. They nearly always fit
+/// into one batch.
+const SHORT_BYTES_MAX: u64 = 64 << 10;
+
+/// A conversation that is ready for the imported events.
 pub(super) struct Begun<'a> {
     pub(super) client: &'a Client,
     pub(super) id: String,
     pub(super) generation: Generation,
+    /// Its settings, if it does not exist yet, and its first events create it.
+    create: Option<String>,
     /// The last event that it had before the import.
     pub(super) last_seq: u64,
     pub(super) token_budget: u64,
@@ -57,15 +63,16 @@ pub(super) struct Begun<'a> {
 
 impl<'a> Begun<'a> {
     /// Creates the conversation, or applies the settings to an existing one that has not changed since.
+    /// Its events have at most `events_bytes`.
     pub(super) async fn from(
         destination: &Destination<'a>,
         id: &str,
         mut settings: ConversationFields<'_>,
+        events_bytes: u64,
     ) -> Result<Begun<'a>, Stopped> {
         let existing = destination.find(id).await?;
         let Destination { client, options, .. } = *destination;
         let is_deleted = settings.is_deleted();
-        let path = path_of(id);
         let mut metadata = settings.metadata(options, None);
         if let Some(existing) = &existing {
             metadata = metadata.map(|metadata| existing.keep_user(metadata));
@@ -86,22 +93,25 @@ impl<'a> Begun<'a> {
             Some(_) => format!("{{{}}}", options.given_settings().join(",")),
             None => settings.body(options, metadata, existing.is_none()),
         };
-        let response = match client.patiently(Method::PUT, &path, body.into()).await {
-            // An earlier import has already deleted the conversation. If events are missing, appending them
-            // is rejected later.
-            Err(ClientError::Rejected { status: 409, .. }) if is_deleted => {
-                client.patiently(Method::GET, &path, Bytes::new()).await
-            }
-            response => response,
+        // A short conversation saves a request, unless a later step needs what `PUT` returns. Its versions begin
+        // at 0, because `find` has checked that its ID was not erased.
+        let is_plain = !settings.has_edits() && settings.queued.is_none() && !options.include_erased;
+        let is_short = (1..=SHORT_BYTES_MAX).contains(&events_bytes);
+        let (create, (generation, last_seq, token_budget)) = if existing.is_none() && is_plain && is_short {
+            (Some(body), Default::default())
+        } else {
+            let Conversation { version, last_seq, token_budget, created_at, .. } =
+                put(client, id, body, is_deleted).await?;
+            (None, (Generation { created_at, version }, last_seq, token_budget))
         };
-        let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&response?, &path)?;
         let times = if newer.is_none() { settings.times(options) } else { Vec::new() };
         let was_erased = settings.erased_at.is_some();
-        let generation = Generation { created_at, version };
+        let is_erasure_forgotten = was_erased && generation.version == 0 && options.prefix.is_none();
         Ok(Begun {
             client,
             id: id.to_owned(),
             generation,
+            create,
             last_seq,
             token_budget,
             is_newer: newer.is_some(),
@@ -109,7 +119,7 @@ impl<'a> Begun<'a> {
             times,
             expiry_warning: settings.expiry_warning(options).filter(|_| newer.is_none()),
             was_erased,
-            is_erasure_forgotten: was_erased && version == 0 && options.prefix.is_none(),
+            is_erasure_forgotten,
             is_deleted,
             queued: settings.queued.map(|list| list.get().to_owned()),
             kept,
@@ -160,7 +170,11 @@ impl<'a> Begun<'a> {
             stopped => stopped,
         };
         let mut target = Target::of(self, &self.edits).await.map_err(unfinished)?;
-        let mut run = Run::first(self.client, &self.id).only_in(self.generation.clone());
+        let run = Run::first(self.client, &self.id);
+        let mut run = match &self.create {
+            Some(settings) => run.creating(settings),
+            None => run.only_in(self.generation.clone()),
+        };
         run.done = Appended { events: known, known };
         run.keeps_ids = self.edits.has_ids;
         run.is_copy = true;
@@ -315,6 +329,17 @@ impl<'a> Begun<'a> {
             ))),
             Some(_) => Ok(0),
         }
+    }
+}
+
+/// Creates a conversation, or applies settings to it.
+async fn put(client: &Client, id: &str, body: String, is_deleted: bool) -> Result<Conversation, ClientError> {
+    let path = path_of(id);
+    match client.patiently(Method::PUT, &path, body.into()).await {
+        // An earlier import has already deleted the conversation. If events are missing, appending them is
+        // rejected later.
+        Err(ClientError::Rejected { status: 409, .. }) if is_deleted => client.read(&path).await,
+        response => parse(&response?, &path),
     }
 }
 
