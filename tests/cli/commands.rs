@@ -310,6 +310,7 @@ fn an_import_does_not_go_on_in_another_conversation() {
             let is_guarded = text(&body).contains("if_version");
             let (status, response) = match head.split(' ').next().unwrap() {
                 "PUT" => (201, described("2031-07-01T08:00:00.000Z", 0)),
+                "GET" if head.contains("/internal/ids/") => (200, json!("taken")),
                 "GET" => (200, described("2031-07-01T08:00:01.000Z", 5)),
                 _ if is_guarded => (409, json!({"error": "conflict", "current_version": 5})),
                 _ => (201, json!({"first_seq": 6, "last_seq": 6, "version": 6, "token_estimates": [1]})),
@@ -337,6 +338,9 @@ async fn an_export_does_not_go_on_in_another_conversation() {
         client.create(id).await;
         client.append(id, text).await.expect(201);
     }
+    // A small conversation would be read together with the first one.
+    let more = json!({"events": vec![support::client::message("and capers"); 100]});
+    client.post("/v1/conversations/b/events", &more).await.expect(201);
     let mut export = asking(&server, &["export", "--all"]);
     let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     std::io::Read::read_exact(export.stdout.as_mut().unwrap(), &mut [0]).unwrap();

@@ -1,9 +1,8 @@
 //! A copy of a cluster displaces no backup, and the original is never taken for a copy.
 
 use support::client::Client;
-use support::clock::Clock;
 use support::cluster::{Cluster, Shape};
-use support::{small_node, test_dir, until};
+use support::until;
 
 use super::{DAY, Destination, HOUR, MINUTE, Server, chats, delete, exits, say};
 use crate::run::{asking, text};
@@ -81,14 +80,15 @@ async fn a_failover_and_a_replaced_node_leave_the_cluster_ahead() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_that_was_forgotten_during_a_long_absence_proves_nothing() {
     let Some(mut destination) = Destination::new() else { return };
-    let dir = test_dir();
-    let Some((clock, node)) = Clock::of(small_node(&dir), dir.path()) else { return };
-    let server = Server { process: node.start().unwrap(), node, dir };
+    let mut server = Server::with(support::sealing);
     server.say("erased", "hello").await;
     destination.stores("full", 0, &server);
     server.delete("erased?erase=true").await;
     Client::of(&server.process).wipe().await;
-    clock.shift(40 * DAY);
+    server.process.stop();
+    let later =
+        server.node.clone().with_env("LD_PRELOAD", destination.libfaketime).with_env("FAKETIME", "+40d");
+    server.process = later.with_env("FAKETIME_DONT_FAKE_MONOTONIC", "1").start().unwrap();
     until("the erasures are forgotten", async || {
         let list = asking(&server.process, &["erasures", "--since", "2026-01-01"]).output().unwrap();
         text(&list.stdout).starts_with(r#"{"erasures":0,"#)

@@ -171,7 +171,8 @@ async fn erasures_of_a_copy_are_withdrawn_and_all_others_keep_applying() {
     production.say("a", "more").await;
     let url = production.url();
     let said = exits(&mut destination.round_after(MINUTE, &url), 3, "has lost 4 erasures");
-    assert!(said.contains("--dry-run"), "{said}");
+    assert!(said.contains("--dry-run") && said.contains("is behind backup 2"), "{said}");
+    exits(&mut destination.command("backups adopt --force", &url), 3, "has lost 4 erasures");
 
     let files = destination.files();
     let said =
@@ -195,7 +196,6 @@ async fn erasures_of_a_copy_are_withdrawn_and_all_others_keep_applying() {
     );
     exits(destination.command("backups withdraw-erasures --undo", &url).arg("b"), 0, "reinstated 1");
 
-    exits(&mut destination.command("backups adopt --force", &url), 3, "has lost 2 erasures");
     // The lists of the copy and the withdrawal are pruned.
     for _ in 0..3 {
         exits(&mut destination.round_after(20 * DAY, &url), 3, "has lost 2 erasures");

@@ -241,7 +241,7 @@ async fn an_export_leaves_nothing_behind_after_a_signal_or_a_closed_pipe() {
     let Some(mut destination) = Destination::new() else { return };
     let server = Server::start();
     // More than a pipe holds, so that the export waits for its reader.
-    server.say("long", &"hello ".repeat(60_000)).await;
+    server.say("long", &"hello ".repeat(40_000)).await;
     destination.stores("full", 0, &server);
     for signal in [None, Some(Signal::TERM), Some(Signal::USR1), Some(Signal::ALARM)] {
         let mut export = Background(destination.export(&["--all"]).stdout(Stdio::piped()).spawn().unwrap());
