@@ -175,7 +175,7 @@ impl Runner {
         let mut draft = self.take(&rescue, &catalog, cluster, mode).await?;
         let ahead = newest.filter(|(_, newest)| draft.position.is_behind(newest)).map(|(name, _)| name);
         if ahead.is_some() {
-            // The daily full backup stays due and nothing is pruned, so full backups would fill the destination.
+            // The daily full backup stays due and nothing is pruned, so it would fill the destination.
             if let (None, Mode::Regular { keep }) = (draft.name.parent, mode)
                 && catalog.next_increment(draft.name.time).is_some()
             {

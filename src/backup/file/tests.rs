@@ -80,7 +80,7 @@ fn an_interrupted_backup_resumes_before_what_was_missing() {
 }
 
 /// A backup that ends with these erasures. Conversation `a` breaks off after its creation.
-fn broken_off(path: &Path, erasures: &str) -> Result<Sum, BackupError> {
+fn broken_off(path: &Path, erasures: &str) -> Result<Sum, String> {
     let mut walk = Walk::default();
     let mut writer = Writer::open(path, &Header::new("cluster"), &[], &mut walk).unwrap();
     let next = Some(Cursor { version: 1, ..Cursor::default() });
@@ -112,7 +112,7 @@ fn only_an_erased_conversation_may_break_off() {
     let mut erased = Erased::default();
     Reader::open(&path).unwrap().read_erased(&mut erased).unwrap();
     assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
-    let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err().to_string();
+    let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
     assert!(rejected.contains("a is not whole"), "{rejected}");
 }
 

@@ -83,7 +83,7 @@ pub(in crate::cluster) struct Opinion {
 pub(in crate::cluster) enum Verdict {
     Demote(NodeId, Evidence),
     Reinstate(NodeId),
-    /// The demoted node has been drained. Nobody probes it, so it would stay demoted, and block other demotions.
+    /// The demoted node has been drained. Nobody probes it, so it would stay demoted and block others.
     Release(NodeId),
 }
 

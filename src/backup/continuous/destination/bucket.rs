@@ -116,7 +116,7 @@ impl Bucket {
         let mut described = match request.map(|request| (request.status(), request.body())) {
             Some((Some(status), body)) => Rejection { operation, status, body: body.unwrap_or_default() }
                 .describe(self.credential_variables, &self.secrets),
-            // The client reports no status for a redirect without a location, which is how S3 rejects a region.
+            // S3 rejects a region by a redirect without a location, for which the client reports no status.
             Some((None, _)) if !causes(error).any(|cause| cause.is::<HttpError>()) => {
                 StorageFault::Other.because(OTHER_REGION)
             }

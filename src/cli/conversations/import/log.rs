@@ -93,8 +93,8 @@ impl<'a> Begun<'a> {
             Some(_) => format!("{{{}}}", options.given_settings().join(",")),
             None => settings.body(options, metadata, existing.is_none()),
         };
-        // A short conversation saves a request, unless a later step needs what `PUT` returns. Its versions begin
-        // at 0, because `find` has checked that its ID was not erased.
+        // A short conversation saves a request, unless a later step needs what `PUT` returns. Its versions
+        // begin at 0, because `find` has checked that its ID was not erased.
         let is_plain = !settings.has_edits() && settings.queued.is_none() && !options.include_erased;
         let is_short = (1..=SHORT_BYTES_MAX).contains(&events_bytes);
         let (create, (generation, last_seq, token_budget)) = if existing.is_none() && is_plain && is_short {
