@@ -32,6 +32,7 @@ mod local_models;
 mod operations;
 mod origins;
 mod others;
+mod preconditions;
 mod recall;
 mod receipts;
 mod recovery;

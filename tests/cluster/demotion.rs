@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use fastpaca::peer::PROTOCOLS;
-use serde_json::{Value, json};
+use serde_json::Value;
 use support::cluster::{Cluster, Shape};
 use support::until;
 use tokio::time::sleep;
 
 use crate::ONE_AT_A_TIME;
 use crate::disaster::succeeds;
-use crate::fault::{Versions, led_by, node_of, protocol_of, speak};
+use crate::fault::{Versions, led_by, node_of, speak};
 
 /// The group of the cluster state.
 const META_GROUP: u16 = 256;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::client::{Client, message};
+use support::client::{Client, Response, message};
 use support::cluster::{Cluster, Shape};
 use support::ledger::{Counts, Ledger};
 use support::process::Node;
@@ -98,6 +98,61 @@ async fn a_new_cluster_keeps_out_the_last_release() {
     speak(&mut cluster, 2, (PROTOCOLS.0, PROTOCOLS.0));
     cluster.spawn(2);
     cluster.wait_logged(2, &["join_refused", "node-3", &format!("speaks protocol {}", PROTOCOLS.0)]).await;
+}
+
+/// The fourth node hosts only some groups, so it forwards the fenced reads of the others.
+#[tokio::test(flavor = "multi_thread")]
+async fn preconditions_hold_at_every_stage_of_an_upgrade_and_do_not_make_it_final() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = Cluster::prepare(Shape::of(NODES), 1).expect("loopback needs nothing special");
+    speak(&mut cluster, 0, (PROTOCOLS.0, PROTOCOLS.0));
+    cluster.start_all();
+    cluster.wait_ready();
+    let fourth = cluster.add();
+    cluster.wait_ready();
+    let client = cluster.client(fourth);
+    check_preconditions(&client).await;
+    client.create("stopped").await;
+    let stop = client.post("/v1/conversations/stopped/replies/current/stop", &json!({})).await;
+    assert!(stop.fails(503, "unavailable").contains("node-1"), "{}", stop.text);
+
+    cluster.terminate(0);
+    speak(&mut cluster, 0, PROTOCOLS);
+    cluster.spawn(0);
+    cluster.wait_ready();
+    cluster.wait_view("upgraded", |view| protocol_of(view, "node-1") == Some(PROTOCOLS)).await;
+    check_preconditions(&client).await;
+    assert!(!cluster.view().await.unwrap()["upgrade"].is_null(), "the upgrade is not final");
+
+    let stop = "/v1/conversations/stopped/replies/current/stop";
+    client.ask_until(Method::POST, stop, None, |response| response.status == 200).await;
+    cluster.wait_view("final", |view| view["upgrade"].is_null()).await;
+    check_preconditions(&client).await;
+    assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
+}
+
+async fn check_preconditions(client: &Client) {
+    // A leader may be moving, but no error may ask for a newer node.
+    let ask = async |method, path: &str, body: Option<&Value>| {
+        let is_settled = |it: &Response| it.status != 503 || it.text.contains("protocol");
+        client.ask_until(method, path, body, is_settled).await
+    };
+    for _ in 0..12 {
+        let path = format!("/v1/conversations/{}", word());
+        let append = async |query: &str, event: Value| {
+            let body = json!({"event": event, "idempotency_key": word()});
+            ask(Method::POST, &format!("{path}/events?{query}"), Some(&body)).await
+        };
+        ask(Method::PUT, &path, None).await;
+        append("since=0", json!({"role": "user", "parts": [{"type": "data-progress"}]})).await.expect(201);
+        append("if_transcript=0", message("first")).await.expect(201);
+        append("if_transcript=0", message("second")).await.fails(409, "moved_on");
+        ask(Method::GET, &format!("{path}/events?since=0"), None).await.expect(200);
+        ask(Method::DELETE, &format!("{path}?erase=true"), None).await;
+        ask(Method::PUT, &path, None).await;
+        append("since=2", message("late")).await.fails(409, "erased");
+        ask(Method::GET, &format!("{path}/events?since=2"), None).await.fails(409, "erased");
+    }
 }
 
 /// The cluster state still names the old protocol for every node when they start again.

@@ -2,6 +2,7 @@
 //! outcome is unknown, it repeats it at another node with the same idempotency key. It remembers the newest
 //! version that it was told.
 
+mod agent;
 mod editor;
 
 use crate::history::{History, Operation, Outcome, Request, Time};
@@ -158,7 +159,8 @@ impl Worker {
             match self.rng.below(100) {
                 0..1 => self.checkpoint(conversation).await,
                 1..2 => self.retain(conversation).await,
-                2..39 => self.append(conversation, 1).await,
+                2..3 => _ = self.run_agent().await,
+                3..39 => self.append(conversation, 1).await,
                 39..42 => _ = self.edit().await,
                 42..43 => self.overflow(conversation).await,
                 43..52 => {

@@ -361,13 +361,13 @@ impl ApiError {
             ApiError::StaleSummary => {
                 "The range was rewound, redacted, summarised or erased since read_version: plan again".into()
             }
-            ApiError::MovedOn { why: MovedOn::Erased, .. } => format!(
-                "Conversation was erased since base_version: send base_count, so that its messages do not return"
-            ),
-            ApiError::MovedOn { why: MovedOn::UnknownBase, .. } => format!(
+            ApiError::MovedOn { why: MovedOn::Erased, .. } => {
+                "Conversation was erased since base_version: send base_count, so that its messages do not return".into()
+}
+            ApiError::MovedOn { why: MovedOn::UnknownBase, .. } => {
                 "Conversation does not have the history of base_version, which a restore or an import may have lost: \
-                 send the whole list without a base"
-            ),
+                 send the whole list without a base".into()
+}
             ApiError::ErasedSince => {
                 "Conversation was cleared, erased or has expired since the version that the request names"
                     .into()

@@ -71,8 +71,7 @@ pub(super) async fn pipe(
         return Err(ApiError::ChunkGap { next: reply.next });
     }
     let pipe = Pipe { scope, id, reply, writer };
-    let mut inlet = Inlet::new(request.into_body(), writer.format);
-    inlet.batch.extend(ending.receipt_chunk().map(Bytes::from));
+    let mut inlet = Inlet::new(request.into_body(), writer.format, ending.receipt_chunk());
     // Run in a separate task, so that received chunks are written even if the sender disconnects.
     let piped = tokio::spawn(async move {
         let _permit = permit;
@@ -186,6 +185,9 @@ struct Inlet {
     body: Body,
     events: EventReader,
     format: ReplyFormat,
+    /// Waits for the first chunk. So a pipe that is dropped after a provider's rejection has written nothing,
+    /// and the next one can begin at the same number with another receipt.
+    receipt: Option<String>,
     /// The data of the first event named `error`. Errors inside ordinary chunks are detected during assembly.
     error_event: Option<Vec<u8>>,
     has_events: bool,
@@ -208,11 +210,12 @@ enum State {
 }
 
 impl Inlet {
-    fn new(body: Body, format: ReplyFormat) -> Inlet {
+    fn new(body: Body, format: ReplyFormat, receipt: Option<String>) -> Inlet {
         Inlet {
             body,
             events: EventReader::default(),
             format,
+            receipt,
             error_event: None,
             has_events: false,
             is_done: false,
@@ -274,7 +277,7 @@ impl Inlet {
             return Err(chunk_too_large(scope.app.limits.body_bytes));
         }
         self.batch_bytes += chunk.len();
-        self.batch.push(chunk.into());
+        self.batch.extend(self.receipt.take().into_iter().chain([chunk]).map(Bytes::from));
         Ok(())
     }
 

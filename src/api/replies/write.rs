@@ -148,8 +148,7 @@ pub(crate) async fn end(
     Id(id): Id,
     ReplyName(reply): ReplyName,
     _: AcceptsJson,
-    Params(writer): Params<Writer>,
-    Params(ending): Params<Ending>,
+    Params((writer, ending)): Params<(Writer, Ending)>,
     conditions: Preconditions,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {

@@ -103,6 +103,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::api::wire::media_type::{NDJSON, prefers};
     use crate::formats::Format;
 
     fn json() -> Value {
@@ -152,6 +153,38 @@ mod tests {
             );
         });
         assert!(objects > 30 && integers > 30, "{objects} objects, {integers} integers");
+    }
+
+    /// Go's generator declares the values of all enums as constants of one package.
+    #[test]
+    fn the_constants_of_enums_are_unique() {
+        let json = json();
+        let mut constants = BTreeSet::new();
+        for schema in json["components"]["schemas"].as_object().expect("schemas").values() {
+            let values = schema["enum"].as_array().map_or(0, Vec::len);
+            for name in (0..values).map(|at| schema["x-enum-varnames"][at].as_str().expect("a name")) {
+                assert!(constants.insert(name.to_uppercase()), "{name}");
+            }
+        }
+        assert!(constants.len() > 15, "{constants:?}");
+    }
+
+    /// Java's generated client accepts all types of an operation, in the document's order.
+    #[test]
+    fn a_client_that_accepts_every_type_of_an_operation_gets_json() {
+        let json = json();
+        let content = &json["paths"]["/v1/conversations/{id}/events"]["get"]["responses"]["200"]["content"];
+        let types = Vec::from_iter(content.as_object().expect("types").keys().cloned()).join(", ");
+        let headers = http::HeaderMap::from_iter([(http::header::ACCEPT, types.parse().expect("a header"))]);
+        assert!(types.contains(NDJSON) && !prefers(&headers, NDJSON), "{types}");
+    }
+
+    #[test]
+    fn no_parameter_has_a_placeholder_in_its_name() {
+        visit(&json()["paths"], &mut |parameter| {
+            let name = parameter.get("name").and_then(Value::as_str).unwrap_or_default();
+            assert!(!name.contains("KEY"), "a generated client would send {name} literally");
+        });
     }
 
     #[test]

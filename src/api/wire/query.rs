@@ -170,6 +170,12 @@ pub(crate) trait FromQuery: Sized {
     fn from_query(query: &Query<'_>) -> Result<Self, ApiError>;
 }
 
+impl<A: FromQuery, B: FromQuery> FromQuery for (A, B) {
+    fn from_query(query: &Query<'_>) -> Result<(A, B), ApiError> {
+        Ok((A::from_query(query)?, B::from_query(query)?))
+    }
+}
+
 /// `consistency` and `min_version`.
 impl FromQuery for ReadOptions {
     fn from_query(query: &Query<'_>) -> Result<ReadOptions, ApiError> {

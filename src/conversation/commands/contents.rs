@@ -12,8 +12,13 @@ use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
 use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
+use crate::record::queue::QueueChange;
 use crate::record::relations::RelationKind;
+use crate::record::runs::ChangeKind;
 use crate::replies::chunks::Chunks;
+use crate::restore::RestoredVersion;
+
+const STOPPED_TURN: RestoredVersion = RestoredVersion::Change(ChangeKind::Queue(QueueChange::Stopped));
 
 /// The properties of an action. All are false by default.
 #[derive(Clone, Copy, Default, Debug)]
@@ -274,6 +279,7 @@ impl Action {
             Action::StopTurn => PROTOCOL_21,
             Action::Retain(Some(period)) if !period.keys.is_empty() => PROTOCOL_21,
             Action::BeginReply(begin) if begin.write.is_some() => PROTOCOL_21,
+            Action::Restore(piece) if piece.versions.contains(&STOPPED_TURN) => PROTOCOL_21,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)

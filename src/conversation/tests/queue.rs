@@ -19,6 +19,9 @@ enum Op {
         is_stopped: bool,
     },
     Result,
+    /// Begins a reply, and appends the awaited result in the same command.
+    BeginWithResult,
+    StopTurn,
     Take {
         interrupts: bool,
     },
@@ -31,6 +34,8 @@ fn op() -> impl Strategy<Value = Op> {
         3 => Just(Op::Begin),
         2 => any::<(bool, bool)>().prop_map(|(calls, is_stopped)| Op::End { calls, is_stopped }),
         1 => Just(Op::Result),
+        1 => Just(Op::BeginWithResult),
+        1 => Just(Op::StopTurn),
         1 => any::<bool>().prop_map(|interrupts| Op::Take { interrupts }),
     ]
 }
@@ -56,7 +61,7 @@ pub(super) fn queueing(key: u8) -> Action {
     }))
 }
 
-fn beginning(reply: &ReplyId) -> Action {
+pub(super) fn beginning(reply: &ReplyId, write: Option<Write>) -> Action {
     Action::BeginReply(Box::new(BeginReply {
         reply: reply.clone(),
         format: "text".into(),
@@ -66,7 +71,7 @@ fn beginning(reply: &ReplyId) -> Action {
         continues: None,
         chunks: Vec::new(),
         take_over: false,
-        write: None,
+        write,
     }))
 }
 
@@ -76,7 +81,7 @@ pub(super) fn with_queue(rules: Rules) -> Conversation {
     let take = Action::TakeQueued(TakeQueued { by: None, interrupts: true });
     let reply = ReplyId::parse("r").unwrap();
     let call = tool("text", ToolRef::Call(Some(1)));
-    for action in [put(), append(vec![call]), queueing(1), take, beginning(&reply)] {
+    for action in [put(), append(vec![call]), queueing(1), take, beginning(&reply, None)] {
         real.apply(action);
     }
     real.apply(queueing(2));
@@ -140,7 +145,9 @@ impl Model {
             }
             Op::Begin if self.reply.is_none() && self.call.is_none() => {
                 let id = ReplyId::parse(&format!("r{}", real.index)).unwrap();
-                let Outcome::Replied { reply, .. } = real.apply(beginning(&id)) else { panic!("rejected") };
+                let Outcome::Replied { reply, .. } = real.apply(beginning(&id, None)) else {
+                    panic!("rejected")
+                };
                 self.reply = Some((id, reply.writer));
             }
             Op::Begin => {}
@@ -175,6 +182,27 @@ impl Model {
                 real.apply(append(vec![tool("tool_result", ToolRef::Result(Some(call)))]));
                 self.log.push(OTHER);
             }
+            Op::BeginWithResult => {
+                let id = ReplyId::parse(&format!("r{}", real.index)).unwrap();
+                let messages = vec![tool("tool_result", ToolRef::Result(self.call))];
+                let begin = beginning(&id, Some(Write { messages, ..Write::default() }));
+                if let Some((open, _)) = &self.reply {
+                    let replies = vec![open.clone()];
+                    return assert_eq!(real.apply(begin), Outcome::Rejected(Rejection::Replying { replies }));
+                }
+                let Some(_) = self.call.take() else { return };
+                let Outcome::Begun { reply, written } = real.apply(begin.clone()) else { panic!("rejected") };
+                self.log.push(OTHER);
+                assert_eq!(written.seqs, [self.log.len() as u64]);
+                assert!(matches!(real.apply(begin), Outcome::Replied { changed: false, .. }));
+                self.join();
+                self.reply = Some((id, reply.writer));
+            }
+            Op::StopTurn => match real.apply(Action::StopTurn) {
+                Outcome::Rejected(Rejection::StopFirst { .. }) => assert!(self.reply.is_some()),
+                Outcome::Written(written) => assert!(self.call.take().is_none() || !written.deduped),
+                other => panic!("{other:?}"),
+            },
             Op::Take { interrupts } => {
                 let outcome =
                     real.apply(Action::TakeQueued(TakeQueued { by: self.reply.clone(), interrupts }));

@@ -1,6 +1,7 @@
 //! Streaming replies, and what their tests share.
 
 mod assembly;
+mod calls;
 mod frames;
 pub(crate) mod pipes;
 mod queue;

@@ -162,7 +162,7 @@ async fn wrong_requests_name_their_fault() {
     let post = async |rest: &str| {
         client.send(Method::POST, &format!("{replies}/{rest}"), json!({"chunks": ["a"]})).await
     };
-    post("current/stop").await.fails(400, "invalid_id");
+    post("current/end").await.fails(400, "invalid_id");
     post("other/stop").await.fails(404, "not_found");
     assert!(post("r/chunks?from=0").await.fails(400, "invalid_request").starts_with("writer"));
     let without_from = post(&format!("r/chunks?writer={}", reply.writer)).await;

@@ -37,6 +37,8 @@ enum Step {
     SideBySide,
     /// Messages that are queued behind a call. They may stay there.
     Queue,
+    /// A begin that appends, whose reply calls a tool. The turn may be stopped while the tool runs.
+    Turn,
     Switch,
     /// A sync of the first messages, of which one is edited.
     Edit,
@@ -68,6 +70,7 @@ const WEIGHTS: &[(Step, usize)] = &[
     (Step::Reply, 5),
     (Step::SideBySide, 2),
     (Step::Queue, 10),
+    (Step::Turn, 5),
     (Step::Switch, 12),
     (Step::Edit, 6),
     (Step::EditInPlace, 8),
@@ -94,6 +97,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Erase => Some(Step::Erase),
         Action::Expire => Some(Step::Expire),
         Action::BeginReply(_) | Action::ChangeReply(_) => Some(Step::Reply),
+        Action::StopTurn => Some(Step::Turn),
         Action::TakeQueued(_) | Action::Withdraw { .. } => Some(Step::Queue),
         Action::Switch(_) => Some(Step::Switch),
         Action::Edit(_) => Some(Step::EditInPlace),
@@ -291,6 +295,18 @@ impl<'a> Family<'a> {
                     1 => (Method::DELETE, format!("{id}/queue/{number}"), Value::Null),
                     _ => return,
                 }
+            }
+            Step::Turn => {
+                let path = format!("{id}/replies/t{}", self.rng.below(1_000));
+                let rewind_to = (self.rng.below(3) == 0).then(|| self.seq(last_seq));
+                let seen =
+                    described.json["version"].as_u64().unwrap().saturating_sub(self.rng.below(2) as u64);
+                let begin = json!({"format": "text", "events": self.events(2), "rewind_to": rewind_to,
+                                   "if_transcript": seen});
+                let begun = send(client, Method::PUT, &path, begin).await.json;
+                let end = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap_or("0"));
+                send(client, Method::POST, &end, json!({"events": [call(0)]})).await;
+                (Method::POST, format!("{id}/replies/current/stop?since={seen}"), json!({}))
             }
             Step::SideBySide => {
                 let paths = ["a", "b"].map(|name| format!("{id}/replies/{name}{}", self.rng.below(1_000)));

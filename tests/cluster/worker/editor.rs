@@ -65,7 +65,12 @@ impl Worker {
     }
 
     /// Repeats a request that stays out of the history.
-    async fn response(&mut self, method: Method, path: &str, body: Option<&Value>) -> Option<Value> {
+    pub(super) async fn response(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Option<Value> {
         let mut unrecorded = self.begin(0, Request::Read);
         Some(self.ask(&mut unrecorded, method, path, body).await?.json)
     }

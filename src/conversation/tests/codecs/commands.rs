@@ -319,6 +319,30 @@ fn commands_with_latest_clock() -> [(&'static str, Command); 2] {
     [("with_latest_clock", with_clock), ("erase_of_protocol_18", identifying)]
 }
 
+fn commands_of_protocol_21() -> [(&'static str, Command); 4] {
+    let guard = Guard { since: Some(300), transcript: Some(305), ..Guard::default() };
+    let write = Write { close: false, metadata: None, rewind_to: Some(3), ..written() };
+    let begin = crate::tests::queue::beginning(&ReplyId::parse("r").unwrap(), Some(write));
+    let versions = vec![RestoredVersion::Change(ChangeKind::Queue(QueueChange::Stopped))];
+    [
+        ("fenced", Command { guard, ..command(Action::Tombstone) }),
+        ("write_and_begin_reply", command(begin)),
+        ("stop_turn", command(Action::StopTurn)),
+        ("restore_stopped_turn", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+#[test]
+fn only_the_new_commands_need_the_new_protocol() {
+    for (name, command) in commands_of_protocol_21() {
+        assert_eq!(command.required_protocol(), PROTOCOL_21, "{name}");
+    }
+    for (name, command) in commands().into_iter().chain(commands_of_generations()).chain(commands_of_queues())
+    {
+        assert_eq!(command.required_protocol(), OLDEST_PROTOCOL, "{name}");
+    }
+}
+
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -337,6 +361,7 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_with_latest_clock())
         .chain([("retain_with_keys", command(retain(&["pinned", "plan"])))])
         .chain([("retain", command(retain(&[]))), ("cancel_retention", command(Action::Retain(None)))])
+        .chain(commands_of_protocol_21())
         .collect()
 }
 

@@ -96,7 +96,14 @@ impl Traffic<'_> {
 
     fn encode(&mut self, id: &ConversationId, actions: Vec<Action>) -> Vec<Bytes> {
         let now_ms = self.applied() + 1;
-        let command = |action| Command { now_ms, ..Command::proposed(id.clone(), Guard::default(), action) };
+        let version = self.store.read(id, |c, _| c.version()).unwrap().unwrap_or(0);
+        let seen = Some(version.saturating_sub(self.rng.below(3)));
+        let guard = match self.rng.below(8) {
+            0 => Guard { since: seen, ..Guard::default() },
+            1 => Guard { transcript: seen, ..Guard::default() },
+            _ => Guard::default(),
+        };
+        let command = |action| Command { now_ms, ..Command::proposed(id.clone(), guard.clone(), action) };
         actions.into_iter().map(|action| command(action).encode()).collect()
     }
 
@@ -165,7 +172,7 @@ impl Traffic<'_> {
         let patch = Bytes::from(format!(r#"{{"n":{number}}}"#));
         let at_version = state.version();
         let reply = ReplyId::parse("r").unwrap();
-        match self.rng.below(29) {
+        match self.rng.below(30) {
             0 => Action::Put(Put { expiry: Some(NewExpiry::After { after_ms: 9 }), ..Put::default() }),
             1 => Action::PatchMetadata { patch },
             2 => Action::PatchUntouched { patch },
@@ -225,7 +232,7 @@ impl Traffic<'_> {
                 continues: (number == 0).then_some(seq),
                 chunks: Vec::new(),
                 take_over: false,
-                write: None,
+                write: (number == 1).then(|| Write { messages: vec![text(1)], ..Write::default() }),
             })),
             19 | 20 => {
                 Action::Switch(Switch { to_seq: seq, from_bodies: self.bodies(id), knows_revisions: true })
@@ -249,6 +256,7 @@ impl Traffic<'_> {
                     keys,
                 }))
             }
+            28 => Action::StopTurn,
             _ => Action::Overflow { max_tokens: 1_000 },
         }
     }
