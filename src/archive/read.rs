@@ -332,6 +332,7 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
         "created" => settings_of(payload).map(ChangeKind::Created),
         "settings" => settings_of(payload).map(ChangeKind::Settings),
         "metadata" => Ok(ChangeKind::Metadata),
+        "ended_summary" => Ok(ChangeKind::EndedSummary),
         "tombstoned" => Ok(ChangeKind::Tombstoned),
         "rewound" => {
             json(payload).map(|RewoundPayload { from_seq, to_seq }| ChangeKind::Rewound { from_seq, to_seq })
@@ -406,6 +407,7 @@ mod tests {
             ChangeKind::Created(settings.clone()),
             ChangeKind::Settings(settings),
             ChangeKind::Metadata,
+            ChangeKind::EndedSummary,
             ChangeKind::Compaction(StoredSummary { from_seq: 1, to_seq: 2, replacement }),
             ChangeKind::Compaction(StoredSummary { from_seq: 1, to_seq: 2, replacement: Vec::new() }),
             ChangeKind::Tombstoned,

@@ -108,6 +108,8 @@ pub(super) struct Rows {
     /// Redacted messages. If the archive still has their original content, these rows replace it.
     pub(super) redacted: EventRows,
     pub(super) changes: ChangeRows,
+    /// Summaries that a redaction has ended. If the archive still has their text, these rows replace it.
+    pub(super) ended_summaries: ChangeRows,
     pub(super) conversations: ConversationRows,
     pub(super) patches: PatchRows,
 }
@@ -163,6 +165,11 @@ impl Rows {
         for version in &page.redacted {
             let unreadable = |reason| Unreadable { id: id.clone(), version: version.version, reason };
             self.redacted.add(id, version, version.digest().to_be_bytes().to_vec()).map_err(unreadable)?;
+        }
+        for &version in &page.ended_summaries {
+            let ended = StoredVersion { version, kind: StoredKind::Change(ChangeKind::EndedSummary) };
+            let added = self.ended_summaries.add(id, &ended, ended.digest().to_be_bytes().to_vec());
+            added.map_err(|reason| Unreadable { id: id.clone(), version, reason })?;
         }
         // Even without patches, write the columns if these versions may have removed the last patch or
         // changed the queue.
@@ -298,6 +305,7 @@ pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str,
         ChangeKind::Created(settings) => ("created", settings_payload(settings)?),
         ChangeKind::Settings(settings) => ("settings", settings_payload(settings)?),
         ChangeKind::Metadata => ("metadata", "{}".to_owned()),
+        ChangeKind::EndedSummary => ("ended_summary", "{}".to_owned()),
         ChangeKind::Tombstoned => ("tombstoned", "{}".to_owned()),
         ChangeKind::Rewound { from_seq, to_seq } => {
             ("rewound", format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq}}}"#))

@@ -5,7 +5,7 @@
 //! - A batch is written completely or not at all, and it is on disk, whatever the database's default is.
 //! - Writing a batch again changes nothing.
 //! - If an existing row has another digest, this is reported and the row stays. Only the row of a redacted
-//!   message is replaced, by its placeholder.
+//!   message or of an ended summary is replaced, by its placeholder.
 //! - What was read from the log before it was erased is not written after that.
 
 use std::collections::BTreeSet;
@@ -38,6 +38,7 @@ pub(super) async fn batch(
         return Err(WriteError::Erased(rejected));
     }
     replace_redacted(&mut transaction, cluster, &rows.redacted).await?;
+    replace_summaries(&mut transaction, cluster, &rows.ended_summaries).await?;
     let events = insert_events(&mut transaction, cluster, &rows.events).await?;
     let changes = insert_changes(&mut transaction, cluster, &rows.changes).await?;
     let mut conflicts = BTreeSet::new();
@@ -124,6 +125,27 @@ async fn replace_redacted(
     let query = query.bind(&rows.metadata).bind(&rows.part_tokens).bind(&rows.marker_tokens);
     let query = query.bind(&rows.body).bind(&rows.digest).bind(&rows.created_at_ms).bind(&rows.event_id);
     query.execute(connection).await?;
+    Ok(())
+}
+
+const REPLACE_SUMMARIES: &str = "UPDATE fastpaca.changes AS c
+    SET kind = r.kind, payload = r.payload::jsonb, payload_text = r.payload, digest = r.digest
+    FROM unnest($2::text[], $3::bigint[], $4::text[], $5::text[], $6::bytea[])
+        AS r (conversation_id, version, kind, payload, digest)
+    WHERE c.cluster_id = $1 AND c.conversation_id = r.conversation_id AND c.version = r.version
+        AND c.kind = 'compaction'";
+
+/// Replaces what the archive still has of ended summaries.
+async fn replace_summaries(
+    connection: &mut PgConnection,
+    cluster: Uuid,
+    rows: &ChangeRows,
+) -> Result<(), sqlx::Error> {
+    if !rows.version.is_empty() {
+        let query = sqlx::query(REPLACE_SUMMARIES).persistent(false).bind(cluster);
+        let query = query.bind(&rows.conversation).bind(&rows.version).bind(&rows.kind);
+        query.bind(&rows.payload_text).bind(&rows.digest).execute(connection).await?;
+    }
     Ok(())
 }
 

@@ -128,7 +128,12 @@ pub(super) async fn give_up_lost(node: &Node, shards: &Shards) -> Option<()> {
         Some(events.into_iter().filter(move |(seq, _)| *seq < newest))
     };
     for (seq, meta) in tokio::task::spawn_blocking(find).await.ok()?? {
-        let redact = Action::Redact { seq, placeholder: placeholder_for_lost(&meta)?, at_version: None };
+        let redact = Action::Redact {
+            seq,
+            placeholder: placeholder_for_lost(&meta)?,
+            at_version: None,
+            ends_summaries: false,
+        };
         shards.propose_to(META_GROUP, &id(), redact).await.ok()?;
         node.shared.damage.ask_for_repair();
     }

@@ -69,6 +69,7 @@ pub mod original;
 pub mod others;
 pub mod overflow;
 mod providers;
+pub mod quotes;
 pub mod recall;
 pub mod receipt;
 pub mod redacted;

@@ -19,7 +19,7 @@ use crate::stored::Stored;
 /// The name of the tool.
 pub const TOOL: &str = "recall_conversation";
 /// The first line of every result. It identifies the tool's results, so that searches skip them.
-const HEADING: &str = "Recalled from this conversation:";
+pub(crate) const HEADING: &str = "Recalled from this conversation:";
 /// An application may wrap a result in JSON. The heading must begin within this many bytes.
 const HEADING_OFFSET_MAX: usize = 40;
 /// A hit in a call or its result quotes the beginning of the call, which usually has the path or the query.

@@ -66,7 +66,7 @@ async fn a_redacted_message_loses_its_content_and_keeps_its_position() {
         let range = json!({"from_seq": 1, "to_seq": 3, "replacement": [{"role": "user", "content": "Hi."}]});
         client.send(Method::POST, &format!("{id}/compact"), range).await.expect(200);
         let redacted = redact(&client, &format!("{log}/1")).await;
-        assert_eq!(redacted["summaries"], json!([{"from_seq": 1, "to_seq": 3}]));
+        assert_eq!(redacted["ended_summaries"], json!([{"from_seq": 1, "to_seq": 3}]));
 
         let window = format!("{id}/{}", words.window);
         let older = format!("{window}?at_version=4");
@@ -355,4 +355,89 @@ async fn a_fork_cannot_edit_what_was_redacted_in_its_source() {
     edit(&source, 2).await.expect(200);
     redact(&client, &format!("{source}/events/2")).await;
     assert_eq!(edit(&source, 2).await.expect(200).json["changed"], false);
+}
+
+/// A chat in which the user's third message has the secret.
+async fn chat_with_secret(client: &Client) -> String {
+    let id = fresh("words");
+    let secret = format!("My passport is {SECRET}.");
+    let texts = ["Hello", "Hi", &secret, "Noted", "Book it", "Booked"];
+    let turns = texts.iter().zip(["user", "assistant"].iter().cycle());
+    let events = Vec::from_iter(turns.map(|(text, role)| json!({"role": role, "content": text})));
+    client.post(&id, json!({"create": {}, "events": events})).await.expect(201);
+    id
+}
+
+async fn summarise(client: &Client, id: &str, (from_seq, to_seq): (u64, u64), summary: &str) {
+    let body = json!({"from_seq": from_seq, "to_seq": to_seq, "summary": summary});
+    client.send(Method::POST, &format!("{id}/compact"), body).await.expect(200);
+}
+
+fn ranges(list: &Value) -> Vec<(u64, u64)> {
+    let range = |it: &Value| (it["from_seq"].as_u64().unwrap(), it["to_seq"].as_u64().unwrap());
+    list.as_array().unwrap().iter().map(range).collect()
+}
+
+#[tokio::test]
+async fn a_redaction_ends_the_summaries_that_may_repeat_the_message() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = chat_with_secret(&client).await;
+    summarise(&client, &id, (1, 2), "They met.").await;
+    summarise(&client, &id, (4, 4), &format!("The task was {SECRET}.")).await;
+    summarise(&client, &id, (1, 4), &format!("Superseded {SECRET}.")).await;
+    let removal = json!({"from_seq": 6, "to_seq": 6, "replacement": []});
+    client.send(Method::POST, &format!("{id}/compact"), removal).await.expect(200);
+    summarise(&client, &id, (1, 6), &format!("In force {SECRET}.")).await;
+    client.get(&format!("{id}/window")).await.expect(200);
+
+    let redacted = redact(&client, &format!("{id}/events/3")).await;
+    assert_eq!(ranges(&redacted["ended_summaries"]), [(1, 4), (1, 6), (4, 4)]);
+    assert_eq!((&redacted["summaries"], &redacted["version"]), (&json!([]), &json!(12)));
+    let texts = Vec::from_iter(request(&client, &id).await.into_iter().map(|(_, text)| text)).join("|");
+    assert!(texts.contains("They met.") && texts.ends_with("Noted|Book it"), "{texts}");
+    for version in 0..=12 {
+        for path in [format!("{id}/window?at_version={version}"), format!("{id}/edits?at_version={version}")]
+        {
+            assert!(!client.get(&path).await.expect(200).text.contains(SECRET), "{path}");
+        }
+    }
+
+    summarise(&client, &id, (1, 4), "Written without it.").await;
+    let repeated = redact(&client, &format!("{id}/events/3")).await;
+    assert_eq!(
+        (ranges(&repeated["ended_summaries"]), ranges(&repeated["summaries"])),
+        (vec![], vec![(1, 4)])
+    );
+}
+
+#[tokio::test]
+async fn a_redaction_reaches_the_recall_results_that_quote_the_message() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = chat_with_secret(&client).await;
+    let recall =
+        async |query: &str| client.get(&format!("{id}/recall?{query}")).await.expect(200).json["text"].take();
+    let round = |call: &str, results: Value| {
+        let call = json!({"type": "tool_use", "id": call, "name": "recall_conversation", "input": {}});
+        [json!({"role": "assistant", "content": [call]}), json!({"role": "user", "content": results})]
+    };
+    let result =
+        |call: &str, text: Value| json!({"type": "tool_result", "tool_use_id": call, "content": text});
+    let rounds = [
+        round("a", json!([result("a", recall("q=passport").await)])),
+        round("b", json!([result("b", recall("seq=1").await)])),
+        round("c", json!([result("c", recall("seq=3").await), {"type": "text", "text": "Hurry."}])),
+    ];
+    client.post(&id, json!({"format": "anthropic", "events": rounds.concat()})).await.expect(201);
+    summarise(&client, &id, (7, 8), &format!("It recalled {SECRET}.")).await;
+    // The edit copies all later events, the message and its quotes included.
+    let edit = json!({"event": {"role": "assistant", "content": "Good day"}});
+    client.send(Method::PUT, &format!("{id}/events/2"), edit).await.expect(200);
+
+    let redacted = redact(&client, &format!("{id}/events/14")).await;
+    assert_eq!((&redacted["redacted_results"], &redacted["quoted_by"]), (&json!([8, 19]), &json!([12, 23])));
+    assert_eq!(ranges(&redacted["ended_summaries"]), [(7, 8)]);
+    let log = client.get(&format!("{id}/events")).await.expect(200).json;
+    let with_secret = log["events"].as_array().unwrap().iter().filter(|it| it.to_string().contains(SECRET));
+    assert_eq!(Vec::from_iter(with_secret.map(|it| &it["seq"])), [12, 23]);
+    assert!(log["events"][9].to_string().contains("Hello"), "another message's quote stays");
 }

@@ -171,6 +171,12 @@ async fn a_summary_is_the_one_that_was_sent_until_a_message_in_it_is_redacted() 
 
     chat.send(Method::DELETE, "events/3", json!({})).await;
     let sent = chat.sent(seq).await;
+    assert!(sent["summaries"] == json!([]) && !sent.to_string().contains("atex"), "{sent}");
+
+    // The log does not say whether a summary of a redacted message has its text.
+    summarise("Latex, third.").await;
+    let seq = chat.append(reply_with(&chat.window("").await["receipt"])).await;
+    let sent = chat.sent(seq).await;
     assert!(sent["summaries"][0]["redacted"] == true && !sent.to_string().contains("atex"), "{sent}");
 }
 

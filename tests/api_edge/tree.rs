@@ -630,11 +630,16 @@ impl User {
                 originals.insert(other.original);
             }
         }
-        for message in &mut chat.messages {
+        let mut lost_text = BTreeSet::new();
+        for (at, message) in chat.messages.iter_mut().enumerate() {
             if message.id == name || originals.contains(&message.original) && name == seq.to_string() {
+                lost_text.extend((!message.is_redacted).then_some(at));
                 message.is_redacted = true;
                 message.patched = Map::new();
             }
+        }
+        for Position { path, summaries, .. } in chat.past.iter_mut().chain([&mut chat.now]) {
+            summaries.retain(|(covered, _)| path[..*covered].iter().all(|(at, _)| !lost_text.contains(at)));
         }
         self.erasures.push(response.json["erasure"].take());
     }

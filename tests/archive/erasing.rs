@@ -6,6 +6,7 @@ use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, message, text_of};
+use support::messages::recall_round;
 use support::postgres::{Postgres, ROLE};
 use support::{small_node, test_dir, word};
 
@@ -335,6 +336,38 @@ async fn a_redaction_reaches_the_copies_and_the_patched_metadata_of_a_trimmed_me
     let erased = client.request(Method::DELETE, &format!("{chat}/events/301"), None).await.unwrap();
     archive_has_erased(&world, erased.expect(202).json["erasure"].as_u64().unwrap()).await;
     assert_eq!(rows_with(&world, &said), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redaction_reaches_the_rows_of_summaries_and_of_trimmed_recall_results() {
+    let Some(postgres) = Postgres::start() else { return };
+    let url = postgres.url();
+    let world = World::over(postgres, url, |node| node.with_env("FASTPACA_TAIL_KEEP", "20"));
+    let client = &world.client;
+    let said = word();
+    let chat = "/v1/conversations/chat";
+    let post = async |path: &str, body: Value| {
+        assert!(client.post(&format!("{chat}/{path}"), &body).await.is_success());
+    };
+    let narrow = json!({"policy": {"strategy": "last_n", "config": {"limit": 20}}});
+    post("events", json!({"events": [message("Hello"), message(&said)], "create": narrow})).await;
+    let recalled = client.get(&format!("{chat}/recall?seq=2")).await.expect(200).json;
+    post("events", json!({"events": recall_round(&recalled["text"])})).await;
+    post("events", json!({"events": Vec::from_iter((0..300).map(|n| message(&format!("text {n}"))))})).await;
+    for to_seq in [10, 20] {
+        post("compact", json!({"to_seq": to_seq, "summary": said})).await;
+    }
+    world.until("it is trimmed", async || client.metric("fastpaca_trimmed_events_total").await > 0.0).await;
+    world.archive_is_the_log().await;
+    assert_eq!(rows_with(&world, &said), 4);
+
+    // Otherwise the next batch may be faster than the eraser.
+    world.postgres.sql(&format!("REVOKE INSERT ON fastpaca.changes FROM {ROLE}"));
+    let redacted = client.request(Method::DELETE, &format!("{chat}/events/2"), None).await.unwrap();
+    archive_has_erased(&world, redacted.expect(202).json["erasure"].as_u64().unwrap()).await;
+    assert_eq!(rows_with(&world, &said), 0);
+    world.postgres.sql(&format!("GRANT INSERT ON fastpaca.changes TO {ROLE}"));
+    world.archive_is_the_log().await;
 }
 
 /// Like a database that is restored from a dump of before the erasure.

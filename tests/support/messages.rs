@@ -28,3 +28,12 @@ pub fn tool_result(id: &str, text: &str) -> Value {
 pub fn ui(id: &str, role: &str, text: &str) -> Value {
     json!({"id": id, "role": role, "parts": [{"type": "text", "text": text}]})
 }
+
+/// A call of the recall tool and its result, in the format `openai-chat`.
+pub fn recall_round(result: &Value) -> [Value; 2] {
+    let function = json!({"name": "recall_conversation", "arguments": "{}"});
+    [
+        json!({"role": "assistant", "tool_calls": [{"id": "recall", "type": "function", "function": function}]}),
+        json!({"role": "tool", "tool_call_id": "recall", "content": result}),
+    ]
+}

@@ -23,6 +23,7 @@ pub(crate) mod plan_summary;
 pub(super) mod queue;
 pub(super) mod recall;
 pub(super) mod recovery;
+pub(super) mod redact;
 pub(super) mod replace_message;
 pub(super) mod retention;
 pub(super) mod rewind;

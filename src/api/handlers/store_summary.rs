@@ -67,7 +67,7 @@ pub(crate) fn compact_doc() -> Operation {
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-pub(crate) struct ForCopy(bool);
+pub(crate) struct ForCopy(pub(super) bool);
 
 impl FromQuery for ForCopy {
     fn from_query(params: &Query<'_>) -> Result<ForCopy, ApiError> {

@@ -11,7 +11,7 @@ use crate::api::access::Right::{
 use crate::api::handlers::{
     append, checkpoints, cluster, conversations, erasures, event_metadata, files, fingerprint, health,
     internal, listing, log_changes, log_pages, node_tasks, one_event, others, overflow, plan_summary, queue,
-    recall, recovery, replace_message, retention, rewind, root, sent, store_summary, switch, sync,
+    recall, recovery, redact, replace_message, retention, rewind, root, sent, store_summary, switch, sync,
     transcript, window,
 };
 use crate::api::replies::{begin, read, replay, stop, write};
@@ -86,7 +86,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}", Shared, Work, one_event::read).doc(one_event::read_doc),
         route(PUT, "/v1/conversations/{id}/events/{seq}", Write, Work, replace_message::edit).doc(replace_message::edit_doc),
-        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, one_event::redact).doc(one_event::redact_doc),
+        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, redact::redact).doc(redact::redact_doc),
         route(PATCH, "/v1/conversations/{id}/events/{seq}/metadata", Write, Work, event_metadata::patch)
             .doc(event_metadata::patch_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}/files/{file}", File, Work, files::read)

@@ -93,7 +93,7 @@ impl Erased {
             )));
         }
         let withdrawals = queued.iter().map(|number| format!("{path}/queue/{number}"));
-        for path in withdrawals.chain(seqs.iter().map(|seq| format!("{path}/events/{seq}"))) {
+        for path in withdrawals.chain(seqs.iter().map(|seq| format!("{path}/events/{seq}?copy=true"))) {
             client.patiently(Method::DELETE, &path, Bytes::new()).await.map_err(about)?;
         }
         Ok(())

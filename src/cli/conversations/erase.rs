@@ -78,6 +78,12 @@ struct Erasing {
     /// Summaries that may still repeat the content of a redacted message.
     #[serde(default)]
     summaries: Vec<Summary>,
+    #[serde(default)]
+    ended_summaries: Vec<Summary>,
+    #[serde(default)]
+    redacted_results: Vec<u64>,
+    #[serde(default)]
+    quoted_by: Vec<u64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -168,10 +174,20 @@ async fn redact(client: &Client, args: &EraseArgs) -> Result<String, Failed> {
     }
     let path = event.path(id);
     let response = client.patiently(Method::DELETE, &path, Bytes::new()).await;
-    let Erasing { erasure, summaries } = parse(&response.map_err(|error| error.about(id))?, &path)?;
+    let Erasing { erasure, summaries, ended_summaries, redacted_results, quoted_by } =
+        parse(&response.map_err(|error| error.about(id))?, &path)?;
     show::put_line(format!("{name}: erasure {erasure}").as_bytes())?;
     for Summary { from_seq, to_seq } in summaries {
-        remark(&format!("the summary of #{from_seq} to #{to_seq} may still tell of it"));
+        remark(&format!("the summary of #{from_seq} to #{to_seq} may still repeat it"));
+    }
+    for Summary { from_seq, to_seq } in ended_summaries {
+        remark(&format!("the summary of #{from_seq} to #{to_seq} was ended, since it may have repeated it"));
+    }
+    for seq in redacted_results {
+        remark(&format!("#{seq} was redacted too: it is a result of the recall tool that quoted it"));
+    }
+    for seq in quoted_by {
+        remark(&format!("#{seq} still quotes it in a result of the recall tool: redact that event too"));
     }
     Ok(if args.wait { done(client, erasure).await? } else { String::new() })
 }

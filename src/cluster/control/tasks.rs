@@ -172,7 +172,8 @@ impl Tasks {
             match self
                 .parts
                 .shards
-                .propose(id, Action::Redact { seq, placeholder, at_version })
+                // A summary may be all that is left of a lost message, so it stays.
+                .propose(id, Action::Redact { seq, placeholder, at_version, ends_summaries: false })
                 .await
                 .map_err(text)?
             {

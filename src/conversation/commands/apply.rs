@@ -179,7 +179,7 @@ impl Applying<'_> {
                 change.check_no_reply(None)?;
                 Ok(change.tombstone())
             }
-            Action::Redact { seq, placeholder, at_version } => {
+            Action::Redact { seq, placeholder, at_version, ends_summaries } => {
                 let mut change = self.change_existing(conversation)?;
                 if at_version.is_some_and(|version| version < change.conversation.first_version()) {
                     return Err(Rejection::NotFound.into());
@@ -190,7 +190,7 @@ impl Applying<'_> {
                 if (1..change.conversation.uncopied().bodies_before).contains(&instances[0]) {
                     return Err(Rejection::BeingCopied.into());
                 }
-                change.redact(*seq, &instances, placeholder)
+                change.redact(*seq, &instances, placeholder, *ends_summaries)
             }
             Action::GiveUpSummary { lost, placeholder } => {
                 self.change_existing(conversation)?.give_up_summary(*lost, placeholder)

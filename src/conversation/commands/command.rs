@@ -152,6 +152,8 @@ pub enum Action {
         placeholder: NewMessage,
         /// The version at which the event was read. Rejected if the id has begun a new generation since.
         at_version: Option<u64>,
+        /// Also ends the summaries that may repeat the message.
+        ends_summaries: bool,
     },
     /// Replaces a summary's message that no replica can read with a placeholder.
     GiveUpSummary {

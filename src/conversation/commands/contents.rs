@@ -18,7 +18,10 @@ use crate::record::runs::ChangeKind;
 use crate::replies::chunks::Chunks;
 use crate::restore::RestoredVersion;
 
-const STOPPED_TURN: RestoredVersion = RestoredVersion::Change(ChangeKind::Queue(QueueChange::Stopped));
+fn needs_protocol_21(version: &RestoredVersion) -> bool {
+    use ChangeKind::{EndedSummary, Queue};
+    matches!(version, RestoredVersion::Change(EndedSummary | Queue(QueueChange::Stopped)))
+}
 
 /// The properties of an action. All are false by default.
 #[derive(Clone, Copy, Default, Debug)]
@@ -276,10 +279,10 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes can read this action and apply it identically.
     pub fn required_protocol(&self) -> u16 {
         match self {
-            Action::StopTurn => PROTOCOL_21,
+            Action::StopTurn | Action::Redact { ends_summaries: true, .. } => PROTOCOL_21,
             Action::Retain(Some(period)) if !period.keys.is_empty() => PROTOCOL_21,
             Action::BeginReply(begin) if begin.write.is_some() => PROTOCOL_21,
-            Action::Restore(piece) if piece.versions.contains(&STOPPED_TURN) => PROTOCOL_21,
+            Action::Restore(piece) if piece.versions.iter().any(needs_protocol_21) => PROTOCOL_21,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)

@@ -74,6 +74,7 @@ impl ChangeTo<'_> {
         seq: u64,
         instances: &[u64],
         placeholder: &NewMessage,
+        ends_summaries: bool,
     ) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
@@ -109,8 +110,16 @@ impl ChangeTo<'_> {
             placeholders.push((instance, redacted));
         }
         event_ids.iter_mut().for_each(|(_, own)| own.content = EventId::ERASED);
+        let redacted = Vec::from_iter(placeholders.iter().map(|(seq, _)| *seq));
+        let ended = if ends_summaries { self.summaries_repeating(&redacted)? } else { None };
+        let summaries = match &ended {
+            Some(ended) => ended.ranges(),
+            None if ends_summaries => Vec::new(),
+            None => self.summaries_covering(instances),
+        };
 
         // The record changes from here on.
+        let replaced_changes = ended.map(|ended| self.end_summaries(ended)).unwrap_or_default();
         self.conversation.redact_checkpoints(&event_ids, entry);
         let mut full_changes = Vec::new();
         for (seq, redacted) in placeholders {
@@ -135,28 +144,37 @@ impl ChangeTo<'_> {
         Ok(Effects {
             changed: true,
             replaced_events: runs,
+            replaced_changes,
             full_changes,
             idempotency_put,
             event_ids,
-            ..self.redacted_outcome(instances, identity)
+            ..self.redacted_outcome(instances[0], summaries, identity)
         })
     }
 
-    /// The outcome of a redaction, which lists the summaries that may still repeat some of the message. The
-    /// erasure record names the original, since every backup that has the message has that instance.
-    fn redacted_outcome(&self, instances: &[u64], identity: Option<Identity>) -> Effects {
+    /// The ranges of the summaries in force that cover one of these events.
+    fn summaries_covering(&self, seqs: &[u64]) -> Vec<(u64, u64)> {
+        let covers = |summary: &&Summary| {
+            !summary.is_gap() && seqs.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
+        };
+        let summaries = self.conversation.summaries.iter().filter(covers);
+        summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect()
+    }
+
+    /// The erasure record names the `original`, since every backup that has the message has that instance.
+    fn redacted_outcome(
+        &self,
+        original: u64,
+        summaries: Vec<(u64, u64)>,
+        identity: Option<Identity>,
+    ) -> Effects {
         let Applying { index, command, .. } = *self.entry;
         let at_ms = command.now_ms;
         let conversation = &*self.conversation;
-        let covers = |summary: &&Summary| {
-            !summary.is_gap() && instances.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
-        };
-        let summaries = conversation.summaries.iter().filter(covers);
-        let summaries = summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect();
         let version = conversation.version();
         let record = ErasureRecord {
             id: command.id.digest(),
-            seq: instances[0],
+            seq: original,
             erasure: Erasure { next_version: version, index, at_ms, expired: false, identity },
             named_ms: at_ms,
             is_archived: conversation.archived_version.is_some(),
@@ -293,8 +311,12 @@ mod tests {
         let mut placeholder = NewMessage { body: Bytes::from_static(b"(erased)"), ..text(0) };
         placeholder.parts[0].kind = PartKind::new("data-erased").unwrap();
         for version in [EVENT_RUN + 2, EVENT_RUN + 3] {
-            let outcome =
-                real.apply(Action::Redact { seq: 1, placeholder: placeholder.clone(), at_version: None });
+            let outcome = real.apply(Action::Redact {
+                seq: 1,
+                placeholder: placeholder.clone(),
+                at_version: None,
+                ends_summaries: false,
+            });
             let index = real.index;
             let summaries = Vec::new();
             assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
@@ -311,7 +333,12 @@ mod tests {
         let mut real = Harness::of_generation(9);
         real.apply(put());
         real.apply(append(vec![text(1)]));
-        let read_at = |version| Action::Redact { seq: 1, placeholder: text(0), at_version: Some(version) };
+        let read_at = |version| Action::Redact {
+            seq: 1,
+            placeholder: text(0),
+            at_version: Some(version),
+            ends_summaries: false,
+        };
         assert_eq!(real.apply(read_at(8)), Outcome::Rejected(Rejection::NotFound));
         let redacted = real.apply(read_at(10));
         assert!(matches!(redacted, Outcome::Redacted { version: 11, .. }), "{redacted:?}");

@@ -116,7 +116,7 @@ impl ChangeTo<'_> {
                 if *version > before.erased_after && before.records_before == 1 =>
             {
                 // The source reports a redaction for each copy too, so only this instance is redacted.
-                let effects = self.redact(*seq, &[*seq], placeholder)?;
+                let effects = self.redact(*seq, &[*seq], placeholder, false)?;
                 (Uncopied { erased_after: *version, ..before }, effects)
             }
             _ => return Ok(unchanged),

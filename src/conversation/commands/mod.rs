@@ -9,6 +9,7 @@ pub(crate) mod copies;
 pub(crate) mod dry_run;
 pub(crate) mod edit;
 mod encoding;
+mod ended_summaries;
 mod erase;
 mod fork;
 pub(crate) mod group_command;

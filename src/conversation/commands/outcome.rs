@@ -49,8 +49,8 @@ pub enum Outcome {
     Erased {
         index: u64,
     },
-    /// `index` is the Raft index of the entry. `summaries` are the ranges of the summaries that cover the
-    /// event.
+    /// `index` is the Raft index of the entry. `summaries` are the ranges of the summaries that the command
+    /// has ended. If it was not to end any, they are those in force that cover the event.
     Redacted {
         index: u64,
         version: u64,

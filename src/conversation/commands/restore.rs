@@ -212,6 +212,7 @@ impl ChangeTo<'_> {
                 self.record(ChangeKind::Settings(settings.clone()))
             }
             ChangeKind::Metadata => self.record(ChangeKind::Metadata),
+            ChangeKind::EndedSummary => self.record(ChangeKind::EndedSummary),
             ChangeKind::Queue(change) => {
                 let full = self.record(ChangeKind::Queue(*change));
                 if *change == QueueChange::Joined && self.rules().tracks_unanswered() {

@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(before[last as usize], "da0e8bb64b8b01ce", "applications store it");
         assert_eq!(at(&chat, last + 1), None);
 
-        chat.apply(Action::Redact { seq: 4, placeholder: text(1), at_version: None });
+        chat.apply(Action::Redact { seq: 4, placeholder: text(1), at_version: None, ends_summaries: false });
         for _ in 0..200 {
             chat.apply(append(vec![text(1); 2]));
             chat.apply(Action::rewind(-1, None));

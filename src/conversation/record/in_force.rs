@@ -3,7 +3,7 @@
 //! - A summary is in force unless a newer one covers it.
 //! - When events are rewound, every summary that reaches beyond what is left is lifted. Older summaries
 //!   that it had replaced are in force again.
-//! - A removal lifts the summaries of its events in the same way.
+//! - A removal lifts the summaries of its events in the same way, and so does a redaction that ends them.
 //! - Rewound events stay rewound, even if a summary that covered them is lifted.
 
 use std::collections::BTreeMap;

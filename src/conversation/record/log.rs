@@ -131,6 +131,7 @@ impl<E> StreamedVersion<E> {
             ChangeKind::Related(relation) => Self::Related { version, relation },
             ChangeKind::Settings(_)
             | ChangeKind::Metadata
+            | ChangeKind::EndedSummary
             | ChangeKind::Overflow { .. }
             | ChangeKind::Queue(QueueChange::Answered | QueueChange::Stopped) => Self::Settings { version },
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {

@@ -1,5 +1,5 @@
 //! The *full runs* of messages and of changes, which have left the record. They never change again, except
-//! that trimming drops the positions of messages, and that placeholders replace redacted messages.
+//! that trimming drops the positions of messages, and that redactions replace messages and summaries.
 //!
 //! - A run of messages has exactly [`EVENT_RUN`] messages. Its key is the seq of the first one.
 //! - A run of changes (creation, settings, compactions and all others) ends when it has enough changes or
@@ -185,6 +185,8 @@ pub enum ChangeKind<S = Summary> {
     /// The metadata or the expiry has changed.
     Metadata,
     Compaction(S),
+    /// This version stored a summary, which a redaction has ended and removed from the history.
+    EndedSummary,
     Tombstoned,
     /// The events from `from_seq` to `to_seq` were rewound. They have left the window.
     Rewound {
@@ -216,6 +218,7 @@ impl<S> ChangeKind<S> {
             ChangeKind::Settings(settings) => ChangeKind::Settings(settings),
             ChangeKind::Metadata => ChangeKind::Metadata,
             ChangeKind::Compaction(summary) => ChangeKind::Compaction(convert(summary)?),
+            ChangeKind::EndedSummary => ChangeKind::EndedSummary,
             ChangeKind::Tombstoned => ChangeKind::Tombstoned,
             ChangeKind::Rewound { from_seq, to_seq } => ChangeKind::Rewound { from_seq, to_seq },
             ChangeKind::Redacted { seq } => ChangeKind::Redacted { seq },
@@ -341,7 +344,10 @@ impl Change {
                 24 + settings.policy.json().len()
             }
             ChangeKind::Compaction(summary) => 16 + metas_encoded_len(&summary.replacement),
-            ChangeKind::Metadata | ChangeKind::Tombstoned | ChangeKind::Queue(_) => 4,
+            ChangeKind::Metadata
+            | ChangeKind::EndedSummary
+            | ChangeKind::Tombstoned
+            | ChangeKind::Queue(_) => 4,
             ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Patched { .. } => 8,
             ChangeKind::Related(_) | ChangeKind::Overflow { .. } => 12,
         }
@@ -396,6 +402,7 @@ const REDACTED: u8 = 6;
 const RELATED: u8 = 7;
 const PATCHED: u8 = 8;
 const OVERFLOW: u8 = 9;
+const ENDED_SUMMARY: u8 = 10;
 const QUEUE: u8 = 72;
 
 pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
@@ -416,6 +423,7 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
                 out.u8(COMPACTION);
                 summary.write(out);
             }
+            ChangeKind::EndedSummary => out.u8(ENDED_SUMMARY),
             ChangeKind::Tombstoned => out.u8(TOMBSTONED),
             ChangeKind::Rewound { from_seq, to_seq } => {
                 out.u8(REWOUND);
@@ -459,6 +467,7 @@ pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError
             SETTINGS => ChangeKind::Settings(read_settings(input)?),
             METADATA => ChangeKind::Metadata,
             COMPACTION => ChangeKind::Compaction(Summary::read(input)?),
+            ENDED_SUMMARY => ChangeKind::EndedSummary,
             TOMBSTONED => ChangeKind::Tombstoned,
             REWOUND => {
                 let (from_seq, to_seq) = read_range(input)?;

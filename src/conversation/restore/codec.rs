@@ -25,6 +25,7 @@ const RELATED: u8 = 8;
 const PATCHED: u8 = 9;
 const OVERFLOW: u8 = 10;
 const COPY: u8 = 11;
+const ENDED_SUMMARY: u8 = 12;
 const QUEUE: u8 = 72;
 
 impl Restore {
@@ -71,6 +72,7 @@ impl Restore {
                     out.varint(*inserted_at_ms);
                     write_messages(out, replacement);
                 }
+                ChangeKind::EndedSummary => out.u8(ENDED_SUMMARY),
                 ChangeKind::Tombstoned => out.u8(TOMBSTONED),
                 ChangeKind::Rewound { from_seq, to_seq } => {
                     out.u8(REWOUND);
@@ -191,6 +193,7 @@ impl Restore {
                     inserted_at_ms: input.varint()?,
                     replacement: read_messages(input, base, locations)?,
                 }),
+                ENDED_SUMMARY => ChangeKind::EndedSummary,
                 TOMBSTONED => ChangeKind::Tombstoned,
                 REWOUND => ChangeKind::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
                 REDACTED => ChangeKind::Redacted { seq: input.varint()? },

@@ -128,6 +128,7 @@ impl Restore {
                 ChangeKind::Related(_)
                 | ChangeKind::Patched { .. }
                 | ChangeKind::Overflow { .. }
+                | ChangeKind::EndedSummary
                 | ChangeKind::Queue(_),
             ) => true,
             _ => false,

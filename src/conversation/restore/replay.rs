@@ -111,6 +111,7 @@ impl Lookahead {
                     }
                     Stage::Compactions
                 }
+                (Stage::Events | Stage::Compactions, Change(ChangeKind::EndedSummary)) => Stage::Compactions,
                 _ => Stage::Done,
             };
         }

@@ -119,7 +119,7 @@ mod tests {
         chat.apply(append(vec![text(1)]));
         let saved = identity(&chat);
         chat.now_ms += 5;
-        chat.apply(Action::Redact { seq: 1, placeholder: text(1), at_version: None });
+        chat.apply(Action::Redact { seq: 1, placeholder: text(1), at_version: None, ends_summaries: false });
         chat.apply(Action::rewind(0, None));
         chat.apply(append(vec![text(1); EVENT_RUN as usize]));
         assert_eq!([empty, saved].map(|saved| identity(&chat).likeness(&saved)), [Likeness::Same; 2]);

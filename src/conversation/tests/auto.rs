@@ -490,7 +490,7 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
         assert_eq!(of_pinned(&chat), both, "{policy}");
 
         let placeholder = spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0);
-        chat.apply(Action::Redact { seq: 6, placeholder, at_version: None });
+        chat.apply(Action::Redact { seq: 6, placeholder, at_version: None, ends_summaries: false });
         assert_eq!(of_pinned(&chat), both[..1], "{policy}");
         chat.apply(Action::rewind(1, None));
         chat.apply(append(vec![said(10), text(10)]));

@@ -127,7 +127,12 @@ fn an_edit_keeps_the_messages_after_it() {
     chat.switch(1);
     assert_eq!(chat.page(), "q1(q1,q9) a1 q2");
 
-    chat.real.apply(Action::Redact { seq: 9, placeholder: message("a"), at_version: None });
+    chat.real.apply(Action::Redact {
+        seq: 9,
+        placeholder: message("a"),
+        at_version: None,
+        ends_summaries: false,
+    });
     assert!((1..=14).all(|seq| chat.name(seq) != "a1"));
 }
 
@@ -169,7 +174,12 @@ fn an_edit_in_place_is_applied_once_and_both_texts_are_versions() {
     assert_eq!(seq_of(chat.edit(2, "a1.")), (5, true), "a late retry");
     assert_eq!(chat.page(), "q1 a1(a1,a1.) q2 a2");
 
-    chat.real.apply(Action::Redact { seq: 5, placeholder: message("a"), at_version: None });
+    chat.real.apply(Action::Redact {
+        seq: 5,
+        placeholder: message("a"),
+        at_version: None,
+        ends_summaries: false,
+    });
     assert!(is_rejected(&chat.edit(2, "a1.")), "redacted text never returns");
 }
 
@@ -288,7 +298,12 @@ fn a_trimmed_body_that_was_redacted_since_it_was_read_is_wiped_again() {
     chat.write(1, "a9");
     let mut from_bodies = FromBodies::default();
     from_bodies.add_trimmed(2, Bytes::from_static(b"a1"), chat.real.current().version());
-    chat.real.apply(Action::Redact { seq: 2, placeholder: message("a"), at_version: None });
+    chat.real.apply(Action::Redact {
+        seq: 2,
+        placeholder: message("a"),
+        at_version: None,
+        ends_summaries: false,
+    });
     let command = chat
         .real
         .command(Guard::default(), Action::Switch(Switch { to_seq: 2, from_bodies, knows_revisions: true }));

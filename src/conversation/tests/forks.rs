@@ -131,7 +131,12 @@ fn fork_of(source: &Harness, messages: &[NewMessage], at_seq: u64) -> Fork {
 fn redact(source: &mut Harness, messages: &mut [NewMessage], seq: u64) {
     let said = &mut messages[seq as usize - 1];
     said.body = Bytes::from(format!("erased {seq}"));
-    let outcome = source.apply(Action::Redact { seq, placeholder: said.clone(), at_version: None });
+    let outcome = source.apply(Action::Redact {
+        seq,
+        placeholder: said.clone(),
+        at_version: None,
+        ends_summaries: false,
+    });
     assert!(matches!(outcome, Outcome::Redacted { .. }), "{outcome:?}");
 }
 
@@ -269,7 +274,7 @@ proptest! {
             }
             let part = next_part(&source, &messages, at_seq, uncopied);
             if let FillPart::Redacted { seq, placeholder, .. } = &part {
-                copy.apply(Action::Redact { seq: *seq, placeholder: placeholder.clone(), at_version: None });
+                copy.apply(Action::Redact { seq: *seq, placeholder: placeholder.clone(), at_version: None, ends_summaries: false });
             }
             uncopied = fill(&mut fork, &from, &part);
         }
@@ -482,7 +487,7 @@ fn a_redaction_in_the_source_during_the_copy_reaches_the_fork() {
     for seq in [5, 700, 850] {
         redact(&mut source, &mut messages, seq);
     }
-    let again = Action::Redact { seq: 700, placeholder: text(0), at_version: None };
+    let again = Action::Redact { seq: 700, placeholder: text(0), at_version: None, ends_summaries: false };
     assert_eq!(fork.apply(again.clone()), Outcome::Rejected(Rejection::BeingCopied));
     let version = fork.current().version();
     let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);

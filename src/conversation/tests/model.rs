@@ -16,6 +16,7 @@ pub(super) enum ModelItem {
     Settings(Settings),
     Metadata,
     Compaction { from: u64, to: u64, replacement: Vec<NewMessage> },
+    EndedSummary,
     Tombstoned,
     Rewound { from: u64, to: u64 },
     Redacted(u64),
@@ -187,6 +188,23 @@ impl Model {
     pub(super) fn last_seq_at(&self, version: u64) -> u64 {
         let events = |item: &&ModelItem| matches!(item, ModelItem::Event(_));
         self.items[..=version as usize].iter().filter(events).count() as u64
+    }
+
+    /// Ends each summary that was stored while it could read the event. Returns their ranges.
+    pub(super) fn end_summaries(&mut self, seq: u64, may_be_task: bool) -> Vec<(u64, u64)> {
+        let mut ended = Vec::new();
+        for version in 1..self.items.len() {
+            if let ModelItem::Compaction { from, to, ref replacement } = self.items[version]
+                && !replacement.is_empty()
+                && ((from..=to).contains(&seq) || may_be_task && seq + 1 == from)
+                && self.transcript_at(version as u64).contains(&seq)
+                && !self.items[..version].contains(&ModelItem::Redacted(seq))
+            {
+                self.items[version] = ModelItem::EndedSummary;
+                ended.push((from, to));
+            }
+        }
+        ended
     }
 
     pub(super) fn summaries_at(&self, version: u64) -> Vec<(u64, u64, Vec<NewMessage>)> {

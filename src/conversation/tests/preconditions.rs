@@ -114,7 +114,12 @@ impl Model {
             Op::Overflow => vec![Action::Overflow { max_tokens: 1_000 + before }],
             Op::Rewind => vec![Action::rewind(-1, None)],
             Op::Remove => vec![Action::summarise(newest, Vec::new(), None, None)],
-            Op::Redact => vec![Action::Redact { seq: last_seq, placeholder: text(0), at_version: None }],
+            Op::Redact => vec![Action::Redact {
+                seq: last_seq,
+                placeholder: text(0),
+                at_version: None,
+                ends_summaries: false,
+            }],
             Op::Stop => vec![Action::StopTurn],
             Op::Trim => {
                 real.conversation.as_mut().unwrap().mark_archived(real.index, before);

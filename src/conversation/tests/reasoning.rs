@@ -130,7 +130,7 @@ impl Chat {
             1 => drop(self.real.apply(Action::Switch(Switch { to_seq: seq, ..Switch::default() }))),
             2 => {
                 let placeholder = self.unique(spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0));
-                self.real.apply(Action::Redact { seq, placeholder, at_version: None });
+                self.real.apply(Action::Redact { seq, placeholder, at_version: None, ends_summaries: false });
             }
             // Rejected if it is a tool result.
             3 | 4 if self.real.log().events().get(seq).is_ok_and(|meta| meta.role == RoleKind::User) => {

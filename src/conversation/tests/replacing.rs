@@ -120,7 +120,7 @@ proptest! {
                 }
                 Op::Redact(which) if !chat.log.is_empty() => {
                     let at = which.index(chat.log.len());
-                    real.apply(Action::Redact { seq: at as u64 + 1, placeholder: text(0), at_version: None });
+                    real.apply(Action::Redact { seq: at as u64 + 1, placeholder: text(0), at_version: None, ends_summaries: false });
                     chat.log[at].content = EventId::ERASED;
                     continue;
                 }
@@ -164,7 +164,7 @@ fn a_write_is_a_repetition_or_applied_as_a_whole_or_rejected() {
             real.apply(Action::Write(Box::new(write)));
         }
         if let Some(seq) = redacted {
-            real.apply(Action::Redact { seq, placeholder: text(0), at_version: None });
+            real.apply(Action::Redact { seq, placeholder: text(0), at_version: None, ends_summaries: false });
         }
         let is_applied = matches!(real.apply(Action::Write(Box::new(request))), Outcome::Written(_));
         assert_eq!(is_applied.then(|| real.transcript_seqs()), expected, "{case}");

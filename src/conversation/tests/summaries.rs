@@ -143,7 +143,12 @@ impl Chat {
                 // Without its user message a turn is no longer what the checks expect.
                 if seq > 0 && self.kind(seq) == Kind::Result && self.redacted.insert(seq) {
                     let placeholder = tool("tool_result", ToolRef::None, 0);
-                    self.real.apply(Action::Redact { seq, placeholder, at_version: None });
+                    self.real.apply(Action::Redact {
+                        seq,
+                        placeholder,
+                        at_version: None,
+                        ends_summaries: false,
+                    });
                     self.changed(seq, seq);
                 }
             }

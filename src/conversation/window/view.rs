@@ -108,7 +108,10 @@ impl<'a> View<'a> {
                     continue;
                 }
                 ChangeKind::Related(_) | ChangeKind::Patched { .. } | ChangeKind::Queue(_) => continue,
-                ChangeKind::Settings(_) | ChangeKind::Redacted { .. } | ChangeKind::Overflow { .. } => true,
+                ChangeKind::Settings(_)
+                | ChangeKind::Redacted { .. }
+                | ChangeKind::EndedSummary
+                | ChangeKind::Overflow { .. } => true,
                 ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq || copied_upto > 0,
                 ChangeKind::Rewound { from_seq, .. } => {
                     upto_seq = upto_seq.min(from_seq - 1);

@@ -35,6 +35,8 @@ pub struct HistoryPage {
     pub versions: Vec<StoredVersion>,
     /// Earlier events that these versions redact, in their redacted form.
     pub redacted: Vec<StoredVersion>,
+    /// The versions of all summaries that redactions have ended, if this page has a redaction or such a version.
+    pub ended_summaries: Vec<u64>,
 }
 
 /// How much of a history to read in one call.
@@ -96,6 +98,7 @@ pub(super) async fn read(
             First::Event { seq } => c.relations(id, history)?.instances(seq).split_off(1),
             _ => Vec::new(),
         };
+        let is_of_redaction = matches!(first, First::Event { .. });
         let first = match first {
             First::Version(first) => first,
             First::Unarchived { held } if held < archived => {
@@ -111,6 +114,8 @@ pub(super) async fn read(
         };
         let mut planned = Planned::new(c, id, history, first, limits)?;
         let count = planned.len();
+        let has_redaction = is_of_redaction || planned.versions.iter().any(is_trace_of_redaction);
+        let ended_summaries = if has_redaction { c.ended_summaries(id, history)? } else { Vec::new() };
         planned.add_redacted(c, id, history, first)?;
         for seq in copies {
             planned.add_event(c, id, history, version_after_event(c, id, history, seq)? - 1)?;
@@ -119,13 +124,14 @@ pub(super) async fn read(
             c.describe(),
             c.changed_index(),
             archived,
-            (c.patches().clone(), c.queued().to_vec()),
+            (c.patches().clone(), c.queued().to_vec(), ended_summaries),
             planned,
             count,
         ))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (description, changed_index, archived_version, (patches, queued), planned, count) = planned?;
+    let (description, changed_index, archived_version, (patches, queued, ended_summaries), planned, count) =
+        planned?;
     let queued = bodies.clone().read_queued(queued).await?;
     let mut versions = with_bodies(bodies, planned).await?;
     let redacted = versions.split_off(count);
@@ -137,7 +143,12 @@ pub(super) async fn read(
         queued,
         versions,
         redacted,
+        ended_summaries,
     }))
+}
+
+fn is_trace_of_redaction(version: &Version) -> bool {
+    matches!(version.kind, VersionKind::Change(ChangeKind::Redacted { .. } | ChangeKind::EndedSummary))
 }
 
 /// Versions without their message bodies.

@@ -115,6 +115,7 @@ impl Digest {
                 self.number(replacement.len() as u64);
                 replacement.iter().for_each(|message| self.message(message));
             }
+            ChangeKind::EndedSummary => self.0.update(&[11]),
             ChangeKind::Tombstoned => self.0.update(&[5]),
             ChangeKind::Rewound { from_seq, to_seq } => {
                 self.tag(6).number(*from_seq);

@@ -209,7 +209,7 @@ async fn content_that_is_redacted_in_the_source_is_not_copied() {
     let placeholder = placeholder(std::str::from_utf8(&said[1]).unwrap()).unwrap();
     let redacted = cluster
         .node(3)
-        .propose(source, Action::Redact { seq: 2, placeholder, at_version: None })
+        .propose(source, Action::Redact { seq: 2, placeholder, at_version: None, ends_summaries: false })
         .await
         .unwrap();
     assert!(matches!(redacted, Outcome::Redacted { .. }), "{redacted:?}");

@@ -69,7 +69,7 @@ async fn begin(shards: &Shards, id: &ConversationId, name: &str, chunk: &'static
     };
     let guard = Guard { if_replying: IfReplying::Proceed, ..Guard::default() };
     match shards.begin_reply(id, guard, begin).await {
-        Ok(Begun::New(reply)) => reply,
+        Ok(Begun::New(reply, _)) => reply,
         other => panic!("{other:?}"),
     }
 }

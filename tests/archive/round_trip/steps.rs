@@ -471,7 +471,7 @@ pub(super) async fn crowd(client: &Client) {
         };
         let responses = stream::iter(0..ranges).map(take_out).buffer_unordered(16);
         responses.for_each(async |response| drop(response.expect(200).json)).await;
-        // No fork inherits the first summary, since it covers an event that is redacted below.
+        // The redaction below ends these summaries, so the forks inherit all the ranges that they covered.
         let summary = json!({"replacement": [message("summary")]});
         send(client, Method::POST, "crowd/compact", summary).await.expect(200);
     }

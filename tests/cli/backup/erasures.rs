@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use support::client::{Client, message, text_of};
+use support::messages::recall_round;
 use support::process::Process;
 use support::{small_node, test_dir};
 
@@ -59,6 +60,33 @@ async fn a_restore_brings_back_nothing_that_was_erased() {
     fs::write(&erasures, list.lines().next().unwrap()).unwrap();
     let said = fails(restore(&new, &backup).arg("--erasures").arg(&erasures), 1);
     assert!(said.contains("erasures: it is cut off"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_repeats_what_a_redaction_did_to_summaries_and_recall_results() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let [client, restored] = [&old, &new].map(Client::of);
+    let chat = "/v1/conversations/anna";
+    client.create("anna").await;
+    client.append("anna", "my passport").await.expect(201);
+    let recalled = client.get(&format!("{chat}/recall?seq=1")).await.expect(200).json;
+    client
+        .post(&format!("{chat}/events"), &json!({"events": recall_round(&recalled["text"])}))
+        .await
+        .expect(201);
+    client.post(&format!("{chat}/compact"), &json!({"summary": "Her passport"})).await.expect(200);
+    let [backup, erasures] = ["backup", "erasures"].map(|name| dirs[0].path().join(name));
+    succeeds(&mut back_up(&old, &backup));
+    erase(&client, "anna/events/1").await;
+    fs::write(&erasures, succeeds(&mut asking(&old, &["erasures", "--since", "2026-01-01"]))).unwrap();
+
+    succeeds(restore(&new, &backup).arg("--erasures").arg(&erasures));
+    for path in ["events", "window", "window?at_version=4"].map(|path| format!("{chat}/{path}")) {
+        let read = restored.get(&path).await.expect(200).json;
+        assert!(!read.to_string().contains("passport"), "{read}");
+        assert_eq!(read, client.get(&path).await.json);
+    }
 }
 
 /// The cluster is lost and restored from Tuesday's backup. Later, Monday's is needed.

@@ -293,11 +293,16 @@ fn what_else_an_append_does_is_checked() {
 #[test]
 fn rewinds() {
     let parse = |body: Value| Rewind::parse(body.to_string().as_bytes()).map_err(text);
-    let rewind =
-        |to_seq| Rewind { to_seq, format: None, if_version: None, idempotency: None, if_replying: None };
+    let rewind = |to_seq| Rewind {
+        to_seq,
+        format: None,
+        expected: Expected::default(),
+        idempotency: None,
+        if_replying: None,
+    };
     assert_eq!(parse(json!({"to_seq": 0})), Ok(rewind(0)));
     assert_eq!(parse(json!({"to_seq": -1, "if_version": null})), Ok(rewind(-1)));
-    let guarded = Rewind { format: Some(Format::Gemini), if_version: Some(7), ..rewind(40) };
+    let guarded = Rewind { format: Some(Format::Gemini), expected: Expected::version(Some(7)), ..rewind(40) };
     assert_eq!(parse(json!({"to_seq": 40, "format": "gemini", "if_version": 7})), Ok(guarded));
     for wrong in [json!({}), json!({"to_seq": null}), json!({"to_seq": "1"}), json!({"to_seq": 1.5})] {
         assert_eq!(parse(wrong), Err("to_seq must be a whole number, which may be negative".into()));
@@ -321,7 +326,11 @@ fn a_retry_is_recognised_by_what_version_0_1_0_stored() {
 #[test]
 fn a_fork_names_its_source_and_nothing_else() {
     let parse = |body: Value| Settings::parse(body.to_string().as_bytes()).map(|settings| settings.fork_of);
-    let fork_of = ForkOf::Log { id: crate::conversation::ConversationId::parse("a/b").unwrap(), at_seq: 40 };
+    let fork_of = ForkOf::Log {
+        id: crate::conversation::ConversationId::parse("a/b").unwrap(),
+        at_seq: 40,
+        since: None,
+    };
     assert_eq!(parse(json!({"fork_of": {"id": "a/b", "at_seq": 40}, "if_version": 1})), Ok(Some(fork_of)));
     assert_eq!(parse(json!({"fork_of": null, "token_budget": 5})), Ok(None));
     for (body, expected) in [
@@ -349,8 +358,8 @@ fn settings_are_checked() {
     let all = all.expect("accepted");
     assert_eq!((all.token_budget, all.trigger_ratio), (Some(5), Some(1.0)));
     let none = Settings::parse(b"  ").expect("an empty body settles nothing");
-    assert_eq!((none.put, none.if_version), (Put::default(), None));
-    assert_eq!(parse(json!({"if_version": 0})).map(|settings| settings.if_version), Ok(Some(0)));
+    assert_eq!((none.put, none.expected.version), (Put::default(), None));
+    assert_eq!(parse(json!({"if_version": 0})).map(|settings| settings.expected.version), Ok(Some(0)));
     let from_policy = settings(json!({"policy": {"strategy": "last_n", "config": {"trigger_ratio": 0.5}}}));
     assert_eq!(from_policy.expect("accepted").trigger_ratio, Some(0.5));
     let dates =
@@ -502,7 +511,7 @@ proptest! {
 #[test]
 fn metadata_may_come_wrapped() {
     let guarded = metadata_patch(br#"{"metadata":{"a":1},"if_version":9}"#).expect("accepted");
-    assert_eq!(guarded, (r#"{"a":1}"#.into(), Some(9)));
+    assert_eq!(guarded, (r#"{"a":1}"#.into(), Expected::version(Some(9))));
     let patch = |text: &str| metadata_patch(text.as_bytes()).expect("accepted").0;
     for (text, expected) in [
         (r#"{"metadata": {"a": 1, "metadata": {}}}"#, r#"{"a": 1, "metadata": {}}"#),

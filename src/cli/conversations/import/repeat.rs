@@ -110,7 +110,7 @@ impl<'a> Target<'a> {
         match kind {
             Kind::Settings if is_new => self.touch_settings().await?,
             Kind::Redaction if from_seq > self.had_events => {
-                let path = format!("/events/{from_seq}?if_version={}", self.version);
+                let path = format!("/events/{from_seq}?copy=true&if_version={}", self.version);
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
             // An import never erases what was here before.

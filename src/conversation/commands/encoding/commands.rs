@@ -80,6 +80,8 @@ const CHANGE_REPLY: u8 = 49;
 /// A write, followed by the layout of `BEGIN_REPLY`.
 const WRITE_AND_BEGIN_REPLY: u8 = 50;
 const STOP_TURN: u8 = 51;
+/// The layout of `REDACT`, after an optional `at_version`.
+const REDACT_WITH_SUMMARIES: u8 = 55;
 const SWITCH: u8 = 56;
 const RELATE: u8 = 57;
 const PATCH_EVENT: u8 = 58;
@@ -128,6 +130,7 @@ impl Action {
             Action::WriteCheckpoints(_) => WRITE_CHECKPOINTS,
             Action::Erase => ERASE,
             Action::Expire => EXPIRE,
+            Action::Redact { ends_summaries: true, .. } => REDACT_WITH_SUMMARIES,
             Action::Redact { at_version: None, .. } => REDACT,
             Action::Redact { .. } => REDACT_AS_READ,
             Action::Rewind { counted: Counted::AlsoRewinds, .. } => REWIND,
@@ -204,8 +207,12 @@ impl Action {
             Action::Restore(restore) => restore.write(out),
             Action::Write(write) => write.write_to(out),
             Action::WriteCheckpoints(change) => change.write_to(out),
-            Action::Redact { seq, placeholder, at_version } => {
-                at_version.iter().for_each(|version| out.varint(*version));
+            Action::Redact { seq, placeholder, at_version, ends_summaries } => {
+                if *ends_summaries {
+                    out.optional(*at_version);
+                } else if let Some(version) = at_version {
+                    out.varint(*version);
+                }
                 out.varint(*seq);
                 write_messages(out, std::slice::from_ref(placeholder));
             }
@@ -298,8 +305,13 @@ impl Action {
             }
             ERASE => Action::Erase,
             EXPIRE => Action::Expire,
-            REDACT | REDACT_AS_READ => Action::Redact {
-                at_version: (ordinal == REDACT_AS_READ).then(|| input.varint()).transpose()?,
+            REDACT | REDACT_AS_READ | REDACT_WITH_SUMMARIES => Action::Redact {
+                ends_summaries: ordinal == REDACT_WITH_SUMMARIES,
+                at_version: match ordinal {
+                    REDACT => None,
+                    REDACT_AS_READ => Some(input.varint()?),
+                    _ => input.optional()?,
+                },
                 seq: input.varint()?,
                 placeholder: read_one_message(input, base, locations)?,
             },

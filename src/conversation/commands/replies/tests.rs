@@ -368,7 +368,7 @@ fn a_reply_is_appended_whoever_has_its_id() {
     assert_eq!(reply(&mut rig, None, 1), (vec![1], vec![1]), "the client has just stored it");
     assert_eq!(reply(&mut rig, Some(1), 2), (vec![2], vec![2]));
     assert_eq!(reply(&mut rig, Some(2), 1), (vec![3], vec![3]), "as a rewound revision");
-    rig.real.apply(Action::Redact { seq: 1, placeholder: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 1, placeholder: text(0), at_version: None, ends_summaries: false });
     assert_eq!(reply(&mut rig, Some(3), 3), (vec![4], vec![4]), "an older revision was redacted");
     rig.real.apply(append(vec![user()]));
     assert_eq!(reply(&mut rig, None, 3), (vec![6], vec![4, 5, 6]), "as the reply of an earlier turn");
@@ -391,7 +391,7 @@ fn a_message_that_was_redacted_meanwhile_does_not_come_back() {
     let mut rig = Rig::new();
     rig.begin(BeginReply { chunks: vec![chunk(1)], ..beginning("r") }).unwrap();
     rig.real.apply(writing(events(Some((7, 1)))));
-    rig.real.apply(Action::Redact { seq: 1, placeholder: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 1, placeholder: text(0), at_version: None, ends_summaries: false });
     let writer = rig.info("r").unwrap().writer;
     let events = Some(events(Some((7, 2))));
     let note = Some("report".into());
@@ -455,7 +455,7 @@ fn the_report_of_an_empty_reply_stays_until_the_conversation_goes_on() {
         (Action::PatchMetadata { patch: r#"{"title":"t"}"#.into() }, true),
         (append(vec![user()]), false),
         (Action::rewind(0, None), false),
-        (Action::Redact { seq: 1, placeholder: text(0), at_version: None }, false),
+        (Action::Redact { seq: 1, placeholder: text(0), at_version: None, ends_summaries: false }, false),
         (Action::BeginReply(Box::new(beginning("r"))), false),
     ] {
         let mut rig = Rig::new();
@@ -486,7 +486,7 @@ fn a_redaction_removes_the_chunks_and_ends_a_continuation() {
     rig.finish("r", events(Some((7, 1))));
     let continuing = |name| BeginReply { continues: Some(1), chunks: vec![chunk(1)], ..beginning(name) };
     rig.begin(continuing("more")).unwrap();
-    rig.real.apply(Action::Redact { seq: 1, placeholder: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 1, placeholder: text(0), at_version: None, ends_summaries: false });
     for name in ["r", "more"] {
         let info = rig.info(name).unwrap();
         assert!(!info.has_chunks && info.end.is_some() && rig.chunks(name, 0).is_empty(), "{info:?}");
@@ -505,7 +505,7 @@ fn a_redaction_removes_the_chunks_and_ends_a_continuation() {
     let status = rig.step("empty", ReplyStep::Stop).unwrap().status;
     rig.step("empty", ReplyStep::Finish { status, events: Write::default(), report: Some("it".into()) })
         .unwrap();
-    rig.real.apply(Action::Redact { seq: 2, placeholder: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 2, placeholder: text(0), at_version: None, ends_summaries: false });
     assert_eq!(
         (rig.chunks("empty", 0), rig.read(RepliesQuery::Options(id("empty"))).chunks),
         (vec![], vec![])

@@ -69,10 +69,23 @@ pub(super) fn commands_of_generations() -> Vec<(&'static str, Command)> {
         ("write_nothing", command(Action::Write(Box::default()))),
         ("erase", command(Action::Erase)),
         ("expire", command(Action::Expire)),
-        ("erase_event", command(Action::Redact { seq: 300, placeholder: text(5), at_version: None })),
+        (
+            "erase_event",
+            command(Action::Redact {
+                seq: 300,
+                placeholder: text(5),
+                at_version: None,
+                ends_summaries: false,
+            }),
+        ),
         (
             "erase_event_as_read",
-            command(Action::Redact { seq: 300, placeholder: text(5), at_version: Some(305) }),
+            command(Action::Redact {
+                seq: 300,
+                placeholder: text(5),
+                at_version: Some(305),
+                ends_summaries: false,
+            }),
         ),
         ("rewind", command(Action::rewind(-1, None).of_protocol_6())),
         ("lend", command(Action::Pin { fork: pin("b").fork, at_seq: 129 })),
@@ -319,16 +332,22 @@ fn commands_with_latest_clock() -> [(&'static str, Command); 2] {
     [("with_latest_clock", with_clock), ("erase_of_protocol_18", identifying)]
 }
 
-fn commands_of_protocol_21() -> [(&'static str, Command); 4] {
+fn commands_of_protocol_21() -> [(&'static str, Command); 6] {
     let guard = Guard { since: Some(300), transcript: Some(305), ..Guard::default() };
     let write = Write { close: false, metadata: None, rewind_to: Some(3), ..written() };
     let begin = crate::tests::queue::beginning(&ReplyId::parse("r").unwrap(), Some(write));
-    let versions = vec![RestoredVersion::Change(ChangeKind::Queue(QueueChange::Stopped))];
+    let restoring = |change| {
+        command(Action::Restore(Restore { versions: vec![RestoredVersion::Change(change)], ..restored() }))
+    };
+    let redact =
+        Action::Redact { seq: 300, placeholder: text(5), at_version: Some(305), ends_summaries: true };
     [
         ("fenced", Command { guard, ..command(Action::Tombstone) }),
         ("write_and_begin_reply", command(begin)),
         ("stop_turn", command(Action::StopTurn)),
-        ("restore_stopped_turn", command(Action::Restore(Restore { versions, ..restored() }))),
+        ("restore_stopped_turn", restoring(ChangeKind::Queue(QueueChange::Stopped))),
+        ("redact_with_summaries", command(redact)),
+        ("restore_ended_summary", restoring(ChangeKind::EndedSummary)),
     ]
 }
 

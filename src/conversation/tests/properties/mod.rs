@@ -139,7 +139,12 @@ impl Pair {
         let seq = (at * (self.model.events.len() as u64 + 1)).div_ceil(1_000);
         let event = seq.checked_sub(1).and_then(|index| self.model.events.get_mut(index as usize));
         let Some(ModelEvent { message, .. }) = event else {
-            let outcome = self.real.apply(Action::Redact { seq, placeholder: text(0), at_version: None });
+            let outcome = self.real.apply(Action::Redact {
+                seq,
+                placeholder: text(0),
+                at_version: None,
+                ends_summaries: false,
+            });
             return assert!(
                 matches!(outcome, Outcome::Rejected(Rejection::InvalidRange { .. })),
                 "{outcome:?}"
@@ -152,7 +157,10 @@ impl Pair {
         message.body = Bytes::from_static(b"(erased)");
         message.hints = Hints::NONE;
         let placeholder = NewMessage { token_count: 0, ..message.clone() };
-        let outcome = self.real.apply(Action::Redact { seq, placeholder, at_version: None });
+        let may_be_task = message.role == RoleKind::User;
+        let ends_summaries = at.is_multiple_of(2);
+        let outcome = self.real.apply(Action::Redact { seq, placeholder, at_version: None, ends_summaries });
+        let ended = ends_summaries.then(|| self.model.end_summaries(seq, may_be_task));
         self.model.items.push(ModelItem::Redacted(seq));
         // Windows of older versions change too, and so does what a repeated request must be like.
         self.windows.iter_mut().for_each(|plan| plan.version = u64::MAX);
@@ -161,7 +169,7 @@ impl Pair {
         let version = self.model.version();
         let mut summaries = self.model.summaries_at(version);
         summaries.retain(|(from, to, said)| (*from..=*to).contains(&seq) && !said.is_empty());
-        let summaries = summaries.iter().map(|(from, to, _)| (*from, *to)).collect();
+        let summaries = ended.unwrap_or_else(|| summaries.iter().map(|(from, to, _)| (*from, *to)).collect());
         let index = self.real.index;
         let version = self.outer(version);
         assert_eq!(outcome, Outcome::Redacted { index, version, summaries });

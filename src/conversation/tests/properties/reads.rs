@@ -306,7 +306,10 @@ impl Pair {
                         *redacted == seq
                     }
                     (
-                        ModelItem::Settings(_) | ModelItem::Metadata | ModelItem::Overflow(_),
+                        ModelItem::Settings(_)
+                        | ModelItem::Metadata
+                        | ModelItem::EndedSummary
+                        | ModelItem::Overflow(_),
                         StreamedVersion::Settings { .. },
                     )
                     | (ModelItem::Tombstoned, StreamedVersion::Tombstoned { .. }) => true,

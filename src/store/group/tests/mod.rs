@@ -161,7 +161,10 @@ fn what_is_cached_of_a_message_changes_when_it_is_redacted() {
         cached.unwrap()
     };
     let before = look(&fixture.store);
-    fixture.command("c0", Action::Redact { seq: 5, placeholder: said("file"), at_version: None });
+    fixture.command(
+        "c0",
+        Action::Redact { seq: 5, placeholder: said("file"), at_version: None, ends_summaries: false },
+    );
     for _ in 0..2 {
         let after = look(&fixture.store);
         assert!(after.0 != before.0 && after.1 != before.1);
@@ -188,7 +191,10 @@ fn a_rejected_write_may_bring_back_redacted_content() {
         parts: Vec::new(),
         hints: Default::default(),
     };
-    fixture.command("c0", Action::Redact { seq: 1, placeholder: message.clone(), at_version: None });
+    fixture.command(
+        "c0",
+        Action::Redact { seq: 1, placeholder: message.clone(), at_version: None, ends_summaries: false },
+    );
     fixture.command("c0", Action::Tombstone);
     let event_ids = vec![Some(EventId { id: 7, content: 1 }), None];
     let write = Write { messages: vec![message; 2], event_ids, ..Write::default() };
@@ -217,7 +223,10 @@ fn a_write_that_changes_nothing_may_bring_back_redacted_content() {
         Action::Write(Box::new(Write { messages, event_ids, idempotency, ..Write::default() }))
     };
     fixture.command("c0", request(1, 1));
-    fixture.command("c0", Action::Redact { seq: 1, placeholder: message.clone(), at_version: None });
+    fixture.command(
+        "c0",
+        Action::Redact { seq: 1, placeholder: message.clone(), at_version: None, ends_summaries: false },
+    );
     let again = fixture.command("c0", request(1, 1));
     assert!(matches!(&again, Outcome::Written(written) if written.deduped), "{again:?}");
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(2));

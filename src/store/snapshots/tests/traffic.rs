@@ -15,7 +15,7 @@ use crate::store::testing::id;
 pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// How many kinds of entries [`kind_of`] knows.
-pub(super) const KINDS: usize = 36;
+pub(super) const KINDS: usize = 37;
 
 /// A new kind of entry does not compile here until it has a number. [`Traffic`] must then make it.
 pub(super) fn kind_of(entry: &GroupCommand) -> usize {
@@ -59,6 +59,7 @@ pub(super) fn kind_of(entry: &GroupCommand) -> usize {
         Action::Withdraw { .. } => 32,
         Action::Overflow { .. } => 33,
         Action::Retain(_) => 35,
+        Action::StopTurn => 36,
     }
 }
 
@@ -324,6 +325,7 @@ fn redaction(seq: u64) -> Action {
         seq,
         placeholder: message("redacted", RoleKind::Other, REDACTED_PART, ToolRef::None),
         at_version: None,
+        ends_summaries: seq.is_multiple_of(2),
     }
 }
 

@@ -1,0 +1,112 @@
+//! Ends the summaries that may repeat a redacted message.
+//!
+//! A summary may repeat the messages of its range, and the user message directly before it, which the summary
+//! input of a long turn quotes as the task. It can do so only if the message was in the transcript, and not
+//! yet redacted, when the summary was stored.
+//!
+//! Such a summary leaves the history, whether it is in force or superseded. Its version stays, as
+//! [`ChangeKind::EndedSummary`], so nothing refers to its text any more, and a wipe deletes that text.
+//! Whatever the summary had replaced returns to the window.
+
+use std::collections::BTreeMap;
+
+use super::apply::ChangeTo;
+use crate::messages::message::RoleKind;
+use crate::record::history::Log;
+use crate::record::in_force::InForce;
+use crate::record::runs::{Change, ChangeKind, ChangeRun, History, HistoryError, Summary};
+use crate::record::transcript::ChangedRange;
+use crate::{Conversation, ConversationId};
+
+/// What ending some summaries changes. It is found first, so that a failed read leaves the record as it was.
+pub(super) struct EndedSummaries {
+    /// The range of each summary, by the version that stored it.
+    ranges: BTreeMap<u64, (u64, u64)>,
+    /// The full runs that had one of them.
+    runs: Vec<ChangeRun>,
+    /// The summaries and gaps that are in force without them.
+    in_force: Vec<Summary>,
+}
+
+impl EndedSummaries {
+    pub(super) fn ranges(&self) -> Vec<(u64, u64)> {
+        self.ranges.values().copied().collect()
+    }
+
+    fn remove_from(&self, changes: &mut [Change]) {
+        for change in changes.iter_mut().filter(|change| self.ranges.contains_key(&change.version)) {
+            change.kind = ChangeKind::EndedSummary;
+        }
+    }
+}
+
+impl ChangeTo<'_> {
+    /// Finds the summaries that may repeat the message with these instances. `None` if there are none.
+    pub(super) fn summaries_repeating(
+        &self,
+        instances: &[u64],
+    ) -> Result<Option<EndedSummaries>, HistoryError> {
+        let log = self.log();
+        let may_be_task = log.events().get(instances[0])?.role == RoleKind::User;
+        let mut readable = instances.to_vec();
+        let mut ranges = BTreeMap::new();
+        for change in log.changes(..)? {
+            let (_, Change { version, kind }) = change?;
+            if let Some(ChangedRange::Summarised(&Summary { from_seq, to_seq, .. })) = kind.range() {
+                let read = from_seq - u64::from(may_be_task)..=to_seq;
+                if readable.iter().any(|seq| read.contains(seq)) {
+                    ranges.insert(version, (from_seq, to_seq));
+                }
+            } else if let Some((from_seq, to_seq)) = kind.gap() {
+                readable.retain(|seq| !(from_seq..=to_seq).contains(seq));
+            } else if let ChangeKind::Redacted { seq: redacted } = kind {
+                readable.retain(|seq| *seq != redacted);
+            }
+        }
+        if ranges.is_empty() {
+            return Ok(None);
+        }
+
+        let mut in_force = InForce::upto(u64::MAX);
+        for change in log.changes(..)?.rev() {
+            let (_, Change { version, kind }) = change?;
+            if !ranges.contains_key(&version) {
+                in_force.read(&kind);
+            }
+        }
+        let mut ended = EndedSummaries { ranges, runs: Vec::new(), in_force: in_force.finish() };
+        for number in 0..self.conversation.full_change_runs {
+            let run = log.history.change_run(log.id, number)?;
+            let mut changes = run.changes().to_vec();
+            ended.remove_from(&mut changes);
+            if changes != run.changes() {
+                ended.runs.push(ChangeRun::new(number, run.before(), changes));
+            }
+        }
+        Ok(Some(ended))
+    }
+
+    /// Returns the full runs that have changed.
+    pub(super) fn end_summaries(&mut self, ended: EndedSummaries) -> Vec<ChangeRun> {
+        ended.remove_from(&mut self.conversation.changes);
+        self.conversation.summaries = ended.in_force;
+        ended.runs
+    }
+}
+
+impl Conversation {
+    /// The versions whose summaries were ended. Reads every change.
+    pub fn ended_summaries(
+        &self,
+        id: &ConversationId,
+        history: &dyn History,
+    ) -> Result<Vec<u64>, HistoryError> {
+        let mut versions = Vec::new();
+        for change in Log::new(self, id, history).changes(..)? {
+            if let (_, Change { version, kind: ChangeKind::EndedSummary }) = change? {
+                versions.push(self.outer(version));
+            }
+        }
+        Ok(versions)
+    }
+}
