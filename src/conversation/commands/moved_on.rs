@@ -5,16 +5,18 @@
 //! | an event that a model reads was appended | a note, such as a progress report |
 //! | something was rewound, removed or redacted | a summary or an overflow |
 //! | a turn was stopped, or has ended without output | metadata, a rating, settings or a queued message |
+//! | | a late result of an earlier turn's call, which must not end the current turn |
 //!
 //! The answer is derived from the recorded history, so the record needs no field for it, and it is the same
 //! after a snapshot, a trim or a restore.
 
 use crate::messages::kinds::is_silent;
 use crate::messages::part::inspect_part;
-use crate::record::history::Log;
+use crate::messages::side::{Side, user_speaks};
+use crate::record::history::{Events, Log};
 use crate::record::queue::QueueChange;
 use crate::record::rejection::{Rejection, Stopped};
-use crate::record::runs::{Change, ChangeKind};
+use crate::record::runs::{Change, ChangeKind, HistoryError};
 
 /// An older version counts as changed, which bounds the history that one command reads.
 pub const MAX_TRANSCRIPT_AGE: u64 = 10_000;
@@ -43,7 +45,8 @@ impl Log<'_> {
         let first = conversation.inner(version) + 1;
         let mut changes = self.changes(first..)?.peekable();
         let mut events = self.events();
-        let mut seq = self.last_seq_at(first - 1)?;
+        let seen_seq = self.last_seq_at(first - 1)?;
+        let mut seq = seen_seq;
         let mut has_changed = false;
         for version in first..=conversation.version {
             let is_next =
@@ -52,7 +55,7 @@ impl Log<'_> {
             seq += u64::from(change.is_none());
             match change {
                 _ if is_own(version) => {}
-                None => has_changed = has_changed || events.get(seq)?.side().is_some(),
+                None => has_changed = has_changed || is_news(&mut events, seq, seen_seq)?,
                 Some(ChangeKind::Queue(QueueChange::Answered | QueueChange::Stopped)) => has_changed = true,
                 Some(ChangeKind::Redacted { .. }) => return moved_on(true),
                 Some(change) if change.gap().is_some() => return moved_on(true),
@@ -61,4 +64,20 @@ impl Log<'_> {
         }
         if has_changed { moved_on(false) } else { Ok(()) }
     }
+}
+
+/// Whether the event at `seq` matters to a client that has seen the log up to `seen_seq`.
+fn is_news(events: &mut Events<'_>, seq: u64, seen_seq: u64) -> Result<bool, HistoryError> {
+    let event = events.get(seq)?;
+    let has_only_results = event.side() == Some(Side::Results)
+        && !user_speaks(event.role, event.parts.listed().unwrap_or_default());
+    let Some(call) = event.calls_of_results(seq).max().filter(|_| has_only_results) else {
+        return Ok(event.side().is_some());
+    };
+    for later in call + 1..=seen_seq {
+        if events.get(later)?.side() == Some(Side::User) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -274,6 +274,26 @@ async fn a_stop_while_a_tool_runs_ends_the_turn() {
 }
 
 #[tokio::test]
+async fn the_late_result_of_an_interrupted_turn_does_not_end_the_next_turn() {
+    let chat = Chat::fresh();
+    chat.run_tool().await;
+    let second = chat.begin("r2", json!({"event": message("And B-7?")})).await;
+    let mut calls = asks();
+    calls["tool_calls"][0]["id"] = "d".into();
+    let version = chat.end(&second, json!({"events": [calls]})).await["version"].take();
+    let append = async |event: &Value| {
+        chat.send(Method::POST, "/events", json!({"event": event, "if_transcript": version})).await
+    };
+    append(&result()).await.expect(201);
+
+    let own = json!({"role": "tool", "tool_call_id": "d", "content": "none left"});
+    let third = chat.begin("r3", json!({"event": own, "if_transcript": version})).await;
+    let expected = json!([BRIEF, "Is A-19 in stock?", null, "seven left", "And B-7?", null, "none left"]);
+    assert_eq!(third.contents(), expected);
+    append(&own).await.fails(409, "moved_on");
+}
+
+#[tokio::test]
 async fn after_a_stop_the_queue_waits_for_no_tool() {
     let early = Chat::fresh();
     early.run_tool().await;
