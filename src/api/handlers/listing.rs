@@ -217,8 +217,8 @@ pub(crate) fn list_doc() -> Operation {
         .query(
             "metadata",
             Kind::Texts,
-            "Only conversations whose metadata has these values, or arrays with them: `metadata[KEY]=VALUE`, \
-             or `metadata.KEY=VALUE`.",
+            "Only conversations whose metadata has these values, or arrays with them. Each is `KEY=VALUE`. \
+             `metadata.KEY=VALUE` works too.",
         )
         .query("not.metadata", Kind::Texts, "Excludes the conversations that `metadata` would select.")
         .search()

@@ -287,11 +287,8 @@ pub(crate) fn expand_doc() -> Operation {
 }
 
 fn with_scope(operation: OperationDraft) -> OperationDraft {
-    let stated =
-        "Required. Searches only chats with this value under KEY. The calling chat must have it too.";
-    operation.id().query("metadata.KEY", Kind::Text, stated).query(
-        "not.metadata.KEY",
-        Kind::Text,
-        "Excludes chats that have this value under KEY, or an array that contains it.",
-    )
+    let stated = "Required. Searches only chats with these values, each as `KEY=VALUE`. The calling chat must \
+                  have them too.";
+    let excluded = "Excludes chats that have one of these values, or an array that contains it.";
+    operation.id().query("metadata", Kind::Texts, stated).query("not.metadata", Kind::Texts, excluded)
 }

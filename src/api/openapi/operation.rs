@@ -3,9 +3,7 @@
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa::openapi::content::Content;
-use utoipa::openapi::path::{
-    self, OperationBuilder, Parameter, ParameterBuilder, ParameterIn, ParameterStyle,
-};
+use utoipa::openapi::path::{self, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
@@ -30,7 +28,7 @@ pub(crate) enum Kind {
     Within(u32, u32),
     Integer,
     Flag,
-    /// Texts by key, sent as `NAME[KEY]=TEXT`.
+    /// A text that may be repeated.
     Texts,
 }
 
@@ -116,8 +114,6 @@ impl OperationDraft {
             .parameter_in(location)
             .required(required)
             .description(Some(text))
-            .style(matches!(kind, Kind::Texts).then_some(ParameterStyle::DeepObject))
-            .explode(matches!(kind, Kind::Texts).then_some(true))
             .schema(Some(scalar(kind)))
             .build();
         self.builder = self.builder.parameter(parameter);
@@ -323,7 +319,7 @@ fn scalar(kind: Kind) -> Schema {
         }
         Kind::Integer => json!({"type": "integer", "format": "int64"}),
         Kind::Flag => json!({"type": "boolean"}),
-        Kind::Texts => json!({"type": "object", "additionalProperties": {"type": "string"}}),
+        Kind::Texts => json!({"type": "array", "items": {"type": "string"}}),
     };
     serde_json::from_value(schema).unwrap_or_default()
 }

@@ -69,6 +69,9 @@ pub(crate) struct ReplyBegun {
     /// With `call`: identifies the request. Pass it when you pipe or end the reply.
     #[serde(skip_serializing_if = "Option::is_none")]
     receipt: Option<String>,
+    /// With `call`: whether the server has a summary planned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compaction_due: Option<bool>,
 }
 
 pub(crate) async fn begin(

@@ -50,7 +50,7 @@ pub(crate) struct ReplyState {
     #[serde(skip_serializing_if = "Option::is_none")]
     due_version: Option<u64>,
     /// With `messages=true`: the messages that the reply became, in its format.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<Map<String, Value>>>, nullable = false)]
     messages: Option<Vec<Box<RawValue>>>,
     /// Why the model's output ended, in the same words for all formats.

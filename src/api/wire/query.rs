@@ -69,7 +69,7 @@ impl<'a> Query<'a> {
         }
         let has_snake_case = self.pairs.iter().any(|(key, _)| key == name);
         let is_named = |key: &str| if has_snake_case { key == name } else { is_camel_case_of(key, name) };
-        let mut values = self.read(|key| is_named(key).then_some(())).map(|((), value)| value);
+        let mut values = self.read(|key, value| is_named(key).then_some(value));
         let first = values.next();
         match values.next() {
             Some(_) => Err(ApiError::InvalidRequest(format!("{name} is given twice"))),
@@ -146,21 +146,21 @@ impl<'a> Query<'a> {
         self.flag("copy", false)
     }
 
-    /// Every `PREFIX.KEY=VALUE` or `PREFIX[KEY]=VALUE`, as (KEY, VALUE), in the given order.
+    /// Every `PREFIX.KEY=VALUE`, `PREFIX[KEY]=VALUE` or `PREFIX=KEY=VALUE`, as (KEY, VALUE), in the given
+    /// order. Generated clients can send only the last form, whose name is fixed.
     pub(crate) fn prefixed(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
-        self.read(move |name| {
-            let rest = name.strip_prefix(prefix)?;
-            rest.strip_prefix('.').or_else(|| rest.strip_prefix('[')?.strip_suffix(']'))
+        self.read(move |name, value| match name.strip_prefix(prefix)? {
+            "" => value.split_once('='),
+            rest => {
+                Some((rest.strip_prefix('.').or_else(|| rest.strip_prefix('[')?.strip_suffix(']'))?, value))
+            }
         })
     }
 
-    /// Returns the parameters for whose name `meaning` returns `Some`, with their values, and marks them as
-    /// read.
-    fn read<'q, T>(&'q self, meaning: impl Fn(&'q str) -> Option<T>) -> impl Iterator<Item = (T, &'q str)> {
+    /// Returns what `meaning` makes of each name and value, and marks those parameters as read.
+    fn read<'q, T>(&'q self, meaning: impl Fn(&'q str, &'q str) -> Option<T>) -> impl Iterator<Item = T> {
         self.pairs.iter().enumerate().filter_map(move |(position, (name, value))| {
-            let meant = meaning(name)?;
-            note_read(position);
-            Some((meant, value.as_ref()))
+            meaning(name, value).inspect(|_| note_read(position))
         })
     }
 }
@@ -248,9 +248,11 @@ mod tests {
 
     #[test]
     fn prefixed_parameters_are_collected() {
-        let query = Query::new(Some("metadata.a=1&metadata.b%20c=x%26y&metadata=z&metadata%5Bd%5D=2"));
+        let query = Query::new(Some(
+            "metadata.a=1&metadata.b%20c=x%26y&metadata=z&metadata%5Bd%5D=2&metadata=e%3D3%3D",
+        ));
         let found: Vec<_> = query.prefixed("metadata").collect();
-        assert_eq!(found, [("a", "1"), ("b c", "x&y"), ("d", "2")]);
+        assert_eq!(found, [("a", "1"), ("b c", "x&y"), ("d", "2"), ("e", "3=")]);
     }
 
     #[test]
