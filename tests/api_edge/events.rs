@@ -475,7 +475,7 @@ async fn an_export_is_the_whole_log_one_event_a_line() {
             let path = format!("{}{query}", client.log(&id));
             let response =
                 Response::of(client.request(Method::GET, &path).header(ACCEPT, "application/x-ndjson")).await;
-            assert_eq!(response.header("content-type"), "application/x-ndjson; charset=utf-8");
+            assert_eq!(response.header("content-type"), "application/x-ndjson");
             let lines = response.expect(200).text;
             lines
                 .lines()

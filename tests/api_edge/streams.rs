@@ -626,3 +626,17 @@ async fn an_unknown_websocket_version_is_told_the_supported_one() {
     assert_eq!(rejected.fails(400, "invalid_request"), "Sec-WebSocket-Version must be 13");
     assert_eq!(rejected.header("sec-websocket-version"), "13");
 }
+
+#[tokio::test]
+async fn server_sent_events_have_no_character_that_python_takes_for_a_line_break() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("separators");
+    let text = "a\u{85}b\u{2028}c\u{2029}d";
+    client.post(&id, json!({"create": {}, "event": {"role": "user", "content": text}})).await.expect(201);
+    let mut events = Events::open(&client, &id, "?cursor=0", None).await;
+    let mut received = String::new();
+    while !received.contains("\"parts\"") {
+        received += str::from_utf8(&events.response.chunk().await.unwrap().unwrap()).unwrap();
+    }
+    assert!(received.contains(r"a\u0085b\u2028c\u2029d"), "{received}");
+}

@@ -85,7 +85,7 @@ pub(super) async fn lines(
         Ok::<_, io::Error>(chunk.map(|chunk| (chunk, export)))
     });
     let mut response = Response::new(Body::from_stream(chunks));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::NDJSON_UTF8));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::NDJSON));
     response.headers_mut().insert(FIRST_VERSION, first_version.into());
     Ok(response)
 }

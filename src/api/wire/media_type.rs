@@ -15,7 +15,6 @@ pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 /// The same types as the `Content-Type` of a response. Without a charset, text is decoded as Latin-1 by
 /// Python's `requests`, and by older versions of Dart's `http`.
 pub(crate) const JSON_UTF8: &str = "application/json; charset=utf-8";
-pub(crate) const NDJSON_UTF8: &str = "application/x-ndjson; charset=utf-8";
 pub(crate) const EVENT_STREAM_UTF8: &str = "text/event-stream; charset=utf-8";
 
 /// Whether a request's body is of this media type.
