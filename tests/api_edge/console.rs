@@ -437,12 +437,15 @@ async fn an_operator_redacts_a_message() {
     let id = fresh("partly-erased");
     client.create(&id).await;
     client.say_all(&id, ["one", "my passport is X1234567", "three"].map(String::from)).await;
+    client.send(Method::POST, &format!("{id}/compact"), json!({"summary": "X1234567"})).await.expect(200);
     let conversation = format!("http://{}/console#/conversations/{id}", client.address);
     page.go(&conversation).await;
     page.click(".message:nth-child(2) .more", "").await;
     page.click(".message:nth-child(2) summary", "Redact").await;
     page.click(".message:nth-child(2) button", "Redact").await;
     page.until("document.querySelector('.card [role=status]')?.textContent.includes('By ')").await;
+    page.until("document.querySelector('.card').innerText.includes('The summary of #1 to #3 was ended')")
+        .await;
     let log = client.get(&client.log(&id)).await.expect(200);
     assert!(log.json["events"][1]["erased"] == true && !log.text.contains("X1234567"), "{}", log.text);
     page.eval("history.back()").await;

@@ -34,6 +34,7 @@ import type {
   PutOptions,
   Queued,
   QueueOptions,
+  Redaction,
   RequestOptions,
   RewindOptions,
   Rewound,
@@ -424,10 +425,7 @@ export class Endpoints {
   }
 
   /** Permanently erases the content of one message, named by its seq or its ID. A placeholder keeps its position. */
-  async redact(
-    conversation: Id,
-    event: number | string,
-  ): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
+  async redact(conversation: Id, event: number | string): Promise<Redaction> {
     this.recent.forget(conversationId(conversation));
     return this.http.json("DELETE", eventPath(conversation, event));
   }

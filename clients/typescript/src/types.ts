@@ -1063,6 +1063,20 @@ export interface SeqRange {
   to_seq: number;
 }
 
+/** What a redaction has reached, and what it has left. */
+export interface Redaction {
+  erasure: number;
+  version: number;
+  /** The summaries that were ended, because they may have repeated the message. */
+  ended_summaries: SeqRange[];
+  /** The seqs of the recall tool's results that quoted the message, and were redacted too. */
+  redacted_results: number[];
+  /** The seqs of events that still quote the message in such a result, because they have other parts too. */
+  quoted_by: number[];
+  /** The summaries that cover the message and stay. */
+  summaries: SeqRange[];
+}
+
 /**
  * One change of a conversation. To resume after a frame, pass its `version` as the cursor, together with its `history`.
  * Servers up to 0.6.0 send no `history`.

@@ -59,9 +59,9 @@ export async function erase(id) {
   return parse(await ask("DELETE", conversationPath(id), { params: { erase: "true" } })).erasure;
 }
 
-/** Redacts one message. Returns the number of the erasure. */
+/** Redacts one message. The response has the number of the `erasure`, and says what else it has reached. */
 export async function redactEvent(id, seq) {
-  return parse(await ask("DELETE", conversationPath(id, `/events/${seq}`))).erasure;
+  return parse(await ask("DELETE", conversationPath(id, `/events/${seq}`)));
 }
 
 /** Begins the conversation `name` as a copy of another one's events up to `seq`. */

@@ -8,6 +8,9 @@ import { time } from "./format.js";
 /** Time between two looks at how far the erasure is. */
 const LOOK_MS = 2_000;
 
+/** The responses to this page's redactions, by erasure. The server does not keep them. */
+const redactions = new Map();
+
 /** A form that erases a conversation, and then shows how far that is. */
 export function eraseForm(id) {
   const typed = h("input", { type: "text", autocomplete: "off", spellcheck: "false" });
@@ -48,7 +51,9 @@ export function redactEventForm(id, seq) {
     event.preventDefault();
     button.disabled = true;
     try {
-      location.hash = `#/erasures/${await redactEvent(id, seq)}`;
+      const redaction = await redactEvent(id, seq);
+      redactions.set(String(redaction.erasure), redaction);
+      location.hash = `#/erasures/${redaction.erasure}`;
     } catch (error) {
       said.replaceChildren(problem(error));
       button.disabled = false;
@@ -58,7 +63,7 @@ export function redactEventForm(id, seq) {
     "details",
     {},
     h("summary", {}, "Redact"),
-    h("p", {}, "This erases the content. The event keeps its seq. It cannot be undone."),
+    h("p", {}, "This erases the content, and ends the summaries that may repeat it. It cannot be undone."),
     h("form", { class: "row", "aria-label": "Redact", onsubmit: submit }, button),
     said,
   );
@@ -84,8 +89,19 @@ export function showErasure(root, signal, number) {
     h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")),
     h("h1", {}, `Erasure ${number}`),
     stayCurrent(signal, LOOK_MS, look),
-    h("section", { class: "card" }, said, obstacles),
+    h("section", { class: "card" }, said, obstacles, reachOf(redactions.get(String(number)) ?? {})),
   );
+}
+
+function reachOf({ ended_summaries = [], redacted_results = [], quoted_by = [], summaries = [] }) {
+  const summary = ({ from_seq, to_seq }) => `The summary of #${from_seq} to #${to_seq}`;
+  const lines = [
+    ...ended_summaries.map((each) => `${summary(each)} was ended, because it may have repeated the message.`),
+    ...summaries.map((each) => `${summary(each)} stays, and may repeat the message.`),
+    ...redacted_results.map((seq) => `#${seq} was redacted too: the recall tool had quoted the message there.`),
+    ...quoted_by.map((seq) => `#${seq} still quotes the message in a result of the recall tool. Redact it too.`),
+  ];
+  return h("ul", {}, ...lines.map((line) => h("li", {}, line)));
 }
 
 function progressOf(erasure) {
