@@ -36,9 +36,9 @@ class Limits(TypedDict, total=False):
 
     policy: Literal["auto"] | Mapping[str, Any]
     """How the server selects the messages that the model receives. `"auto"` clears old tool results and drops many old
-    turns at a time, which preserves the provider's prompt cache. A new conversation defaults to `"auto"` if its handle
-    or adapter has `context_tokens`, or else to `{"strategy": "last_n"}`, which keeps up to 400 of the newest messages.
-    An existing conversation keeps its value unless you pass a new one to `update` or `put`."""
+    turns at a time, which preserves the provider's prompt cache. A handle or an adapter creates conversations with
+    `"auto"`. The client's own methods default to `{"strategy": "last_n"}`, which keeps up to 400 of the newest
+    messages. An existing conversation keeps its value unless you pass a new one to `update` or `put`."""
 
     expires_in_seconds: int | None
     """Erases the conversation this many seconds after its last change (`updated_at`). Cannot be combined with

@@ -108,6 +108,8 @@ def at_request(pattern, action):
     return fault
 
 
+# The server's default policy, which cuts without a marker, and adds no cache breakpoints.
+LAST_N = {"strategy": "last_n"}
 MARKER = "[Earlier messages are omitted here"
 # Makes a tool result large enough for the policy `auto` to shorten it.
 PADDING = " stock" * 200

@@ -13,7 +13,7 @@ from agents_under_test import INSTRUCTIONS, LangChain, OpenAIAgents, PydanticAI
 from fastpaca import Refused
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import ImageUrl
-from support import GIF, PHOTO, assistant, until, user, without_markers
+from support import GIF, LAST_N, MARKER, PHOTO, assistant, until, user, without_markers
 
 SYSTEM = ("system", INSTRUCTIONS)
 AGENTS = {
@@ -54,8 +54,16 @@ def test_another_process_continues(fastpaca, framework):
     assert [role for role, _ in seen] == ["system", "user", "call", "result", "assistant", "user"]
 
 
+def test_an_adapter_without_options_keeps_the_first_message_and_marks_the_cut(create):
+    agent = create()
+    agent.ask("I am allergic to latex.")
+    for _ in range(5):
+        agent.ask("stock " * 2_000)
+    assert "latex" in str(agent.inputs[-1]) and MARKER in str(agent.inputs[-1])
+
+
 def test_old_turns_leave_the_input_and_stay_in_the_log(create, chat):
-    agent = create(token_budget=100)
+    agent = create(token_budget=100, policy=LAST_N)
     prompts = [f"Question {number}:" + " stock" * 20 for number in range(6)]
     for prompt in prompts:
         agent.ask(prompt)
@@ -75,7 +83,7 @@ def test_old_turns_leave_the_input_and_stay_in_the_log(create, chat):
 
 
 def test_a_long_run_keeps_its_task_and_calls_keep_their_results(create, chat):
-    agent = create(token_budget=250)
+    agent = create(token_budget=250, policy=LAST_N)
     agent.ask("Read it all.", pages=8)
     for page, seen in enumerate(agent.inputs[1:]):
         assert seen[:2] == [SYSTEM, ("user", "Read it all.")] and f"page-{page}:" in seen[-1][1]
@@ -96,7 +104,7 @@ def test_an_oversized_user_message_raises_and_blocks_nothing(create):
     with pytest.raises(Refused, match="over_budget"):
         agent.ask("stock " * 500, pages=1)
     agent.ask("Shorter?")
-    assert agent.inputs[-1] == [SYSTEM, ("user", "Shorter?")]
+    assert agent.inputs[-1][-1][1].endswith("Shorter?") and "stock " * 100 not in str(agent.inputs[-1])
 
 
 def test_summaries_reach_the_model(create, fastpaca):
@@ -107,7 +115,7 @@ def test_summaries_reach_the_model(create, fastpaca):
     assert fastpaca.conversation("chat", summarise=lambda prompt: "All about stock.").summarise()
     agent.ask("And now?")
     system = "\n".join(texts(agent.inputs[-1], "system"))
-    assert system.split() == f"{INSTRUCTIONS} All about stock.".split() and "Question 0" not in str(agent.inputs[-1])
+    assert system.split() == f"{INSTRUCTIONS} All about stock.".split() and "Question 1" not in str(agent.inputs[-1])
 
 
 @pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])

@@ -29,7 +29,7 @@ from fastpaca.openai_agents import FastpacaSession
 from fastpaca.openai_agents._items import INTERRUPTED
 from openai.types import responses
 from openai.types.responses import ResponseTextDeltaEvent
-from support import UNAVAILABLE
+from support import LAST_N, UNAVAILABLE
 
 pytestmark = pytest.mark.asyncio
 LONG = " stock" * 40
@@ -336,7 +336,7 @@ async def test_a_subclass_sees_everything_before_it_is_stored(async_fastpaca):
     ],
 )
 async def test_a_long_run_obeys_both_the_budget_and_the_sdks_rules(async_fastpaca, config, start):
-    session = FastpacaSession("chat", async_fastpaca, token_budget=200)
+    session = FastpacaSession("chat", async_fastpaca, token_budget=200, policy=LAST_N)
     shop = Shop("Yes.", *["look()"] * 5, "Done.")
     await session.run(shop.agent, "Hi.")
     await Runner.run(shop.agent, "Read.", session=session, run_config=session.run_config(**config))
@@ -368,7 +368,7 @@ async def test_a_resumed_run_gets_the_summary_and_no_redacted_words(async_fastpa
         "POST", "/v1/conversations/chat/compact", {"to_seq": 2, "from_seq": 1, "summary": "A greeting."}
     )
     await FastpacaSession("chat", async_fastpaca).run(shop.agent, await approved(shop, paused.to_state().to_json()))
-    assert shop.last_input == ["A greeting.", "Noted.", "Refund.", "refund()", "paid"]
+    assert shop.last_input == ["A greeting.", "Hi.", "Noted.", "Refund.", "refund()", "paid"]
 
 
 async def test_a_conversation_and_a_pause_of_the_released_adapter_continue(session, chat):

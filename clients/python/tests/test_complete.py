@@ -18,6 +18,7 @@ RESPONSES = {
     "gemini": {"candidates": [{"content": {"role": "model", "parts": [{"text": "Seven"}]}}], "usageMetadata": USAGE},
     "bedrock": {"output": {"message": {"role": "assistant", "content": [{"text": "Seven"}]}}, "usage": USAGE},
 }
+LONG = "Long. " * 400
 
 
 class EventStreamError(Exception):
@@ -99,18 +100,18 @@ def test_an_overflow_is_recorded_from_a_bedrock_stream_and_if_the_caller_insists
 
 def test_a_step_ends_with_the_next_turn_unless_the_call_cannot_be_repeated(fastpaca, caplog):
     chat = begun(fastpaca)
-    chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
+    chat.append([assistant(LONG), user("Three")], format="openai-chat")
     chat.complete(model(rejection(400, "E1"), rejection(400, "E2"), RESPONSES["anthropic"]))
     chat.append(user("Four"))
     caplog.clear()
-    assert "Long." not in str(chat.request())
+    assert LONG not in str(chat.request())
     probing = model(rejection(400, "E3"), RESPONSES["anthropic"])
     chat.complete(probing)
-    assert ["Long." in str(request) for request in probing.requests] == [True, False] and "E3" not in caplog.text
+    assert [LONG in str(request) for request in probing.requests] == [True, False] and "E3" not in caplog.text
     chat.append(user("Five"))
     chat.complete(model(RESPONSES["anthropic"]))
     chat.append(user("Six"))
-    assert "Long." in str(chat.request())
+    assert LONG in str(chat.request())
 
 
 def test_a_request_above_the_tokens_per_minute_is_shortened(fastpaca):
@@ -201,7 +202,7 @@ def stalled_stream():
 )
 def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
     chat = begun(fastpaca)
-    chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
+    chat.append([assistant(LONG), user("Three")], format="openai-chat")
     chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
     chat.append(user("Four"))
     call = model(error, RESPONSES["anthropic"])
@@ -211,19 +212,19 @@ def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
     if not is_retried:
         chat.append(user("Five"))
         chat.complete(call)
-    assert ["Long." in str(request) for request in call.requests] == [True, False]
+    assert [LONG in str(request) for request in call.requests] == [True, False]
 
 
 def with_due_probe(fastpaca):
     chat = begun(fastpaca)
-    chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
+    chat.append([assistant(LONG), user("Three")], format="openai-chat")
     chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
     chat.append(user("Four"))
     return chat
 
 
 def time_out_as_probe(request):
-    assert "Long." in str(request)
+    assert LONG in str(request)
     raise TimeoutError
 
 
@@ -234,7 +235,7 @@ def test_no_worker_repeats_a_probe_that_has_got_no_verdict(fastpaca, proxied, pr
     proxy.fault = requests.append
     chat = proxied.conversation("chat", "anthropic")
     chat.complete(call := model(RESPONSES["anthropic"]))
-    assert "Long." not in str(call.requests)
+    assert LONG not in str(call.requests)
     # The turns 2 and 4 have probes too, and the first is rejected.
     for rejections in ([rejection(413, "Too large")], []):
         requests.clear()
@@ -256,7 +257,7 @@ def test_a_reply_that_first_logs_its_request_still_sends_the_probe(fastpaca, use
     chat = with_due_probe(fastpaca)
     call = model(RESPONSES["anthropic"])
     chat.reply(stream, format="text").wait()
-    assert ["Long." in str(request) for request in call.requests] == [True]
+    assert [LONG in str(request) for request in call.requests] == [True]
 
 
 def test_a_probe_whose_announcement_is_rejected_is_sent_at_most_twice(proxied, proxy):
@@ -267,7 +268,7 @@ def test_a_probe_whose_announcement_is_rejected_is_sent_at_most_twice(proxied, p
         with pytest.raises(TimeoutError):
             chat.complete(time_out_as_probe)
     chat.complete(call := model(RESPONSES["anthropic"]))
-    assert "Long." not in str(call.requests)
+    assert LONG not in str(call.requests)
 
 
 def test_probes_are_asked_for_within_a_turn_too_and_an_older_server_costs_no_warning(proxied, proxy, caplog):

@@ -231,7 +231,7 @@ def test_without_a_context_size_nothing_is_described_billed_or_cached(fastpaca, 
     application(fastpaca, provider.url, token_budget=2_000)(TASK)
     assert {request.split()[0] for request in requests if "/window" in request} == {"GET"}
     assert "billed_tokens" not in str(list(fastpaca.events("chat")))
-    assert fastpaca.get("chat")["policy"]["strategy"] == "last_n" and "cache_control" not in str(provider.calls)
+    assert fastpaca.get("chat")["policy"]["strategy"] == "auto" and "cache_control" not in str(provider.calls)
 
 
 @pytest.mark.parametrize("name", [name for name in APPLICATIONS if name not in ("anthropic", "openai")])

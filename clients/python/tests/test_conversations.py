@@ -10,7 +10,7 @@ import pytest
 from anthropic.types import Message
 from fastpaca import AsyncFastpaca, Fastpaca, Refused
 from fastpaca.pytest_plugin import reuse_ids
-from support import assistant, user
+from support import LAST_N, MARKER, assistant, user
 
 
 def test_settings_apply_at_creation_only(fp):
@@ -51,7 +51,7 @@ def test_a_job_is_warned_of_ignored_settings_and_leaves_no_task_in_its_loop(fast
 def test_an_sdk_object_comes_back_in_the_next_request(fp):
     content = [{"type": "thinking", "thinking": "Hm.", "signature": "c2ln"}, {"type": "text", "text": "Yes."}]
     usage = {"input_tokens": 1, "output_tokens": 1}
-    chat = fp.conversation("chat", "anthropic")
+    chat = fp.conversation("chat", "anthropic", policy=LAST_N)
     chat.append(user("a"), Message(id="m", type="message", role="assistant", model="m", content=content, usage=usage))
     chat.append(user("b"))
     assert chat.request() == {"messages": [user("a"), assistant(content), user("b")]}
@@ -69,8 +69,8 @@ def test_an_sdk_object_comes_back_in_the_next_request(fp):
     ],
 )
 def test_instructions_join_the_system_prompt(fastpaca, format, field, expected):
-    fastpaca.conversation("with").append({"role": "system", "content": "Earlier."}, user("a"))
-    request = fastpaca.conversation("with", format).request(instructions="Be brief.")
+    fastpaca.conversation("with", policy=LAST_N).append({"role": "system", "content": "Earlier."}, user("a"))
+    request = fastpaca.conversation("with", format, policy=LAST_N).request(instructions="Be brief.")
     assert request[field] == expected and "Earlier." in str(request)
     fastpaca.conversation("without").append(user("a"))
     assert "Be brief." in str(fastpaca.conversation("without", format).request("Be brief.")[field])
@@ -200,3 +200,17 @@ def test_numbers_that_json_lacks_are_stored(fastpaca):
     chat = fastpaca.conversation("chat")
     chat.note("row", [float("nan"), float("-inf"), Decimal("0.10"), Int64(), "NaN"])
     assert next(chat.events())["parts"][0]["data"] == [None, "-Infinity", "0.10", 7, "NaN"]
+
+
+def test_a_handle_without_options_keeps_the_first_message_and_marks_the_cut(fp):
+    chat = fp.conversation("chat", "openai-chat")
+    chat.append(user("I am allergic to latex."))
+    chat.append([assistant("word " * 500), user("More")] * 30)
+    request = str(chat.request())
+    assert "latex" in request and MARKER in request
+
+
+def test_a_handle_without_options_accepts_an_existing_policy(fp, caplog):
+    fp.put("chat")
+    fp.conversation("chat").append(user("Hello"))
+    assert fp.get("chat")["policy"]["strategy"] == "last_n" and not caplog.text

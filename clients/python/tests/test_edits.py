@@ -1,12 +1,12 @@
 import uuid
 
-from support import assistant, user
+from support import LAST_N, assistant, user
 
 
 def test_an_edit_keeps_the_later_messages_and_a_removal_takes_the_result_along(fp):
     call = {"type": "tool_use", "id": "c", "name": "stock", "input": {}}
     result = user([{"type": "tool_result", "tool_use_id": "c", "content": "41"}])
-    chat = fp.conversation("chat", "anthropic")
+    chat = fp.conversation("chat", "anthropic", policy=LAST_N)
     chat.append(user("Is A-91 in stock?"), assistant([call]) | {"id": "m"}, result, user("And B-7?"))
     assert chat.edit(1, user("Is A-19 in stock?"))["seq"] == 5
     assert chat.request()["messages"] == [user("Is A-19 in stock?"), assistant([call]), result, user("And B-7?")]

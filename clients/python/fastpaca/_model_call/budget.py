@@ -32,12 +32,11 @@ def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
 
 
 def default_settings(call: ModelCall) -> Settings:
-    """Returns a new conversation's default settings: the policy `auto`, with `context_tokens` as the token budget.
+    """Returns a new conversation's default settings: the policy `auto`, with any `context_tokens` as the budget.
 
-    Without `context_tokens`, the result is empty, so the server's defaults apply.
+    The server's own default policy would drop the first messages without telling the model.
     """
-    context = call.get("context_tokens")
-    return {"policy": {"strategy": "auto"}, "token_budget": context} if context else {}
+    return cast(Settings, present(policy={"strategy": "auto"}, token_budget=call.get("context_tokens") or None))
 
 
 def estimator_for(model: str | None) -> str | None:

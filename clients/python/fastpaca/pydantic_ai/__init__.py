@@ -177,8 +177,7 @@ class FastpacaHistory(AbstractCapability[Any]):
     async def messages(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
         """Returns the whole transcript, without rewound or redacted messages.
 
-        Raises:
-            ValueError: If the capability's owner is a function of the run, and you pass no `owned_by` here.
+        If the capability's owner is a function of the run, pass `owned_by` too, or this method raises `ValueError`.
         """
         return await self._store.run(self._messages(conversation_id, owner))
 
