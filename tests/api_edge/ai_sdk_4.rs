@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use support::messages::{said, user};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 fn calling(text: &str, result: &str) -> Value {
     let call =
@@ -18,7 +18,7 @@ fn showing(parts: Value) -> Value {
 
 /// The text of the request, and the number of its notes.
 async fn request(policy: &Value, events: Value, query: &str) -> (String, u64) {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("sdk-4"));
+    let (client, id) = (Client::shared(), fresh("sdk-4"));
     let create = json!({"policy": policy, "token_budget": 4_000});
     client.post(&id, json!({"create": create, "format": "ai-sdk", "events": events})).await.expect(201);
     let window = client.get(&format!("{id}/window?format=openai-chat&{query}")).await.expect(200).json;
@@ -68,7 +68,7 @@ async fn what_the_model_must_respond_to_is_sent_or_rejected() {
     let (sent, notes) = request(&json!({"strategy": "budget", "config": {}}), full, "").await;
     assert!(sent.contains("part.png") && sent.contains("8128") && notes == 0, "{sent}");
 
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("sdk-4"));
+    let (client, id) = (Client::shared(), fresh("sdk-4"));
     let create = json!({"policy": "auto", "token_budget": 4_000});
     let events = [user("In stock?"), calling("", &"8128 left. ".repeat(5_000))];
     client.post(&id, json!({"create": create, "format": "ai-sdk", "events": events})).await.expect(201);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use support::messages::{said, user};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 use crate::replies::Reply;
 
 fn result(tool: &str, text: &str) -> Value {
@@ -64,7 +64,7 @@ async fn next_request(client: &Client, id: &str, query: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn the_next_turn_repeats_what_the_model_has_read() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let appended = fresh("async");
     let events = [&[user("Build it.")][..], &as_sent(), &[said("assistant", "Done.")]].concat();
     client.post(&appended, json!({"create": {}, "format": "ai-sdk", "events": events})).await.expect(201);
@@ -75,7 +75,7 @@ async fn the_next_turn_repeats_what_the_model_has_read() {
 
 #[tokio::test]
 async fn a_tool_that_never_finished_is_reported_as_interrupted() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = streamed(&client, &chunks()[..6]).await;
     let messages = next_request(&client, &id, "format=ai-sdk").await;
     assert_eq!(messages[..3], as_sent()[..3]);
@@ -85,7 +85,7 @@ async fn a_tool_that_never_finished_is_reported_as_interrupted() {
 
 #[tokio::test]
 async fn other_models_get_one_result_for_each_call() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = streamed(&client, &chunks()).await;
     for query in ["format=ai-sdk&model=gpt-5.5", "format=openai-chat"] {
         let messages = json!(next_request(&client, &id, query).await);

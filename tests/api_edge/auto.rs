@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 use crate::reduced::FORMATS;
 
 const TASK: &str = "Find out why the nightly build fails.";
@@ -41,7 +41,7 @@ fn number(json: &Value, field: &str) -> u64 {
 
 #[tokio::test]
 async fn the_window_and_its_summary_take_what_the_rest_of_the_call_leaves() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, json!("last_n")).await;
     for n in 0..8 {
         client.post(&id, json!({"events": round(n, 500)})).await.expect(201);
@@ -73,7 +73,7 @@ async fn the_window_and_its_summary_take_what_the_rest_of_the_call_leaves() {
 
 #[tokio::test]
 async fn an_agent_keeps_its_task_and_its_prefix_in_every_format() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, json!("auto")).await;
     let rule = json!({"role": "user", "content": "Never push.", "metadata": {"window": {"pinned": true}}});
     let mut cut_versions = Vec::new();
@@ -142,7 +142,7 @@ async fn an_agent_keeps_its_task_and_its_prefix_in_every_format() {
 
 #[tokio::test]
 async fn breakpoints_of_the_client_and_other_models_on_bedrock_get_no_more() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, json!("auto")).await;
     let bedrock = fit(&client, &format!("{id}/window?format=bedrock"), json!({"model": "meta.llama3"})).await;
     assert!(!bedrock.to_string().contains("cachePoint"));
@@ -158,7 +158,7 @@ async fn breakpoints_of_the_client_and_other_models_on_bedrock_get_no_more() {
 
 #[tokio::test]
 async fn breakpoints_follow_the_lifetime_and_the_marks_of_each_call() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("cached");
     let events = json!([{"role": "user", "content": TASK}, round(0, 9)[0], round(0, 9)[1]]);
     client.post(&id, json!({"create": {"policy": "last_n"}, "events": events})).await.expect(201);
@@ -183,7 +183,7 @@ async fn breakpoints_follow_the_lifetime_and_the_marks_of_each_call() {
 
 #[tokio::test]
 async fn the_bill_for_a_file_corrects_the_estimate_and_moves_the_file_out() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, json!("auto")).await;
     let path = format!("{id}/window?format=openai-chat");
     let call = json!({"model": "gpt-4o", "context_tokens": 80_000, "output_tokens": 1_000});
@@ -210,7 +210,7 @@ async fn the_bill_for_a_file_corrects_the_estimate_and_moves_the_file_out() {
 
 #[tokio::test]
 async fn a_chat_that_began_with_a_document_takes_another() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let with_file = |name: &str, words: &str| {
         let data = STANDARD.encode(format!("The {name} is due. ").repeat(700));
         let file = json!({"type": "file", "mediaType": "text/plain", "filename": format!("{name}.txt"), "data": data});

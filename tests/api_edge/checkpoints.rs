@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const STEP: &str = "0000000000000001";
 const VALUE: &str = "0000000000000002";
@@ -37,7 +37,7 @@ async fn begun(client: &Client) -> (String, Value) {
 
 #[tokio::test]
 async fn entries_follow_a_cursor_and_leave_the_conversation_as_it_is() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let (id, first) = begun(&client).await;
     let mut before = client.get(&id).await.json;
     let entries =
@@ -72,7 +72,7 @@ async fn entries_follow_a_cursor_and_leave_the_conversation_as_it_is() {
 
 #[tokio::test]
 async fn a_redaction_removes_copies_and_neither_a_fork_nor_a_new_generation_has_entries() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let (id, first) = begun(&client).await;
     let event = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": "copy"}]});
     client.post(&id, json!({"event": event, "format": "ai-sdk"})).await.expect(201);
@@ -93,7 +93,7 @@ async fn a_redaction_removes_copies_and_neither_a_fork_nor_a_new_generation_has_
 
 #[tokio::test]
 async fn a_deleted_conversation_can_only_be_pruned_and_malformed_writes_are_rejected() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let (id, first) = begun(&client).await;
     let entry = json!({"key": STEP, "data": "bmV3"});
     for body in [

@@ -13,7 +13,7 @@ use support::client::Response;
 use support::process::Node;
 use support::rng::Rng;
 
-use crate::harness::{CONVERSATIONS, Client};
+use crate::harness::Client;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 const TEXTS: [&str; 3] = ["x", "y", "z"];
@@ -26,7 +26,7 @@ const STEPS: usize = 50;
 async fn a_write_does_all_that_it_says_or_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4").start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     let seeds = match std::env::var("FASTPACA_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => {

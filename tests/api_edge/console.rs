@@ -7,7 +7,7 @@ use support::client::Response;
 use support::messages::user;
 
 use crate::browser::Browser;
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{Client, TestServer, fresh};
 use crate::replies::Reply;
 use crate::timed::timed;
 
@@ -22,7 +22,7 @@ const HOSTILE: &str = r#"</pre><img src="x" onerror="window.hacked=1"><script>wi
 #[tokio::test]
 async fn the_page_needs_no_key_and_is_held_to_its_own_origin() {
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     for (path, media) in [("/console", "text/html"), ("/console/main.js", "text/javascript")] {
         let response = Response::of(client.raw(Method::GET, path)).await.expect(200);
         assert!(response.header("content-type").starts_with(media));
@@ -43,7 +43,7 @@ async fn the_page_needs_no_key_and_is_held_to_its_own_origin() {
 #[tokio::test]
 async fn the_page_can_be_turned_off() {
     let server = TestServer::start(|config| config.console = false);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     for path in ["/console", "/console/main.js"] {
         Response::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
     }
@@ -52,7 +52,7 @@ async fn the_page_can_be_turned_off() {
 #[tokio::test]
 async fn a_timed_message_shows_the_line_that_its_model_reads() {
     let Some(mut page) = Browser::open().await else { return };
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("console-timed"));
+    let (client, id) = (Client::shared(), fresh("console-timed"));
     let dates = [json!("2027-03-26T23:59:30.5-09:30"), json!("2027-03-26 09:00:00"), json!(1_806_051_600)];
     let events = dates.map(|date| timed(user("Hi"), date));
     client.post(&id, json!({"create": {}, "events": events})).await.expect(201);
@@ -83,7 +83,7 @@ async fn talk(client: &Client, id: &str) {
 #[tokio::test]
 async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("console%2F%C3%A9");
     talk(&client, &id).await;
     let base = format!("http://{}/", client.address);
@@ -160,7 +160,7 @@ pub(crate) const PNG: &str =
 #[tokio::test]
 async fn messages_of_every_provider_read_as_a_chat() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("providers");
     let inline = format!("data:image/png;base64,{PNG}");
     let link = format!("http://{}/linked.png", client.address);
@@ -236,7 +236,7 @@ fn reads(selector: &str, texts: &[&str]) -> String {
 #[tokio::test]
 async fn a_call_is_marked_for_as_long_as_it_waits() {
     let Some(mut page) = Browser::open().await else { return };
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("waiting"));
+    let (client, id) = (Client::shared(), fresh("waiting"));
     client.create(&id).await;
     page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
     let said = |role: &str, parts: Value| json!({"role": role, "content": parts});
@@ -276,7 +276,7 @@ async fn a_call_is_marked_for_as_long_as_it_waits() {
 #[tokio::test]
 async fn a_reply_shows_the_tokens_and_the_duration_that_are_stored() {
     let Some(mut page) = Browser::open().await else { return };
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("figures"));
+    let (client, id) = (Client::shared(), fresh("figures"));
     let whole = "2,000 tokens in (1,024 cached), 85 out";
     let chat = json!({"prompt_tokens": 2_000, "completion_tokens": 85,
         "prompt_tokens_details": {"cached_tokens": 1_024}});
@@ -324,7 +324,7 @@ async fn an_open_page_drops_the_messages_of_a_replaced_history() {
     };
     let say = async |text: &str| {
         let body = json!({"create": {}, "event": {"role": "user", "content": text}});
-        Client::new(CONVERSATIONS, address).post("chat", body).await.expect(201);
+        Client::new(address).post("chat", body).await.expect(201);
     };
     say("first").await;
     page.go(&format!("http://{address}/console#/conversations/chat")).await;
@@ -350,7 +350,7 @@ async fn an_open_page_drops_the_messages_of_a_replaced_history() {
 #[tokio::test]
 async fn a_rewind_shows_in_the_open_log_and_in_the_list() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("rewound");
     client.put(&id, json!({"metadata": {"title": "A day in Rome", "user": 42}})).await.expect(201);
     client.say_all(&id, ["kept", "regretted"].map(String::from)).await;
@@ -374,7 +374,7 @@ async fn a_rewind_shows_in_the_open_log_and_in_the_list() {
 #[tokio::test]
 async fn an_operator_finds_a_message_and_switches_to_its_other_version() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("versions");
     client.create(&id).await;
     client.say_all(&id, ["Rome?", "The Forum"].map(String::from)).await;
@@ -402,7 +402,7 @@ async fn an_operator_finds_a_message_and_switches_to_its_other_version() {
 #[tokio::test]
 async fn an_operator_erases_a_conversation_by_its_id() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("to-be-erased");
     client.create(&id).await;
     client.say(&id, "my passport is X1234567", 1).await;
@@ -433,7 +433,7 @@ async fn an_operator_erases_a_conversation_by_its_id() {
 #[tokio::test]
 async fn an_operator_redacts_a_message() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("partly-erased");
     client.create(&id).await;
     client.say_all(&id, ["one", "my passport is X1234567", "three"].map(String::from)).await;
@@ -459,7 +459,7 @@ async fn an_operator_redacts_a_message() {
 #[tokio::test]
 async fn an_operator_forks_a_conversation_from_a_message() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let source = fresh("source");
     let id = fresh("fork/é");
     client.create(&source).await;
@@ -489,7 +489,7 @@ pub(crate) async fn fits_a_phone(page: &mut Browser) {
 async fn a_key_is_asked_for_and_stays_out_of_urls() {
     let Some(mut page) = Browser::open().await else { return };
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("right-key")]);
-    let client = Client::new(CONVERSATIONS, server.address).with_key("right-key");
+    let client = Client::new(server.address).with_key("right-key");
     client.create("a").await;
     let enter = |key: &str| format!("document.getElementById('key-input').value = {key:?}");
     let says = |text: &str| format!("document.getElementById('key-reason')?.textContent === {text:?}");
@@ -526,7 +526,7 @@ async fn a_key_is_asked_for_and_stays_out_of_urls() {
 #[tokio::test]
 async fn an_operator_watches_a_reply_grow_and_stops_it() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let reply = Reply::at(&client, "text").await;
     let earlier = json!({"events": vec![json!({"role": "assistant", "content": "earlier"}); 40]});
     client.send(Method::POST, &format!("{}/events", reply.id), earlier).await.expect(201);
@@ -549,7 +549,7 @@ async fn an_operator_watches_a_reply_grow_and_stops_it() {
 #[tokio::test]
 async fn a_reply_that_fails_before_any_output_shows_until_the_conversation_goes_on() {
     let Some(mut page) = Browser::open().await else { return };
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let reply = Reply::at(&client, "text").await;
     page.go(&format!("http://{}/console#/conversations/{}", client.address, reply.id)).await;
     page.until("document.querySelector('.replies .stop') !== null").await;

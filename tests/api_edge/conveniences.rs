@@ -5,42 +5,39 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::messages::{tool_call, tool_result};
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{Client, fresh};
 
 const IGNORED: &str = "fastpaca-ignored";
 
 async fn listed(client: &Client, query: &str) -> Vec<Value> {
-    let resources = client.words.resources;
-    let page = Response::of(client.raw(Method::GET, &format!("/v1/{resources}?{query}"))).await.expect(200);
+    let page = Response::of(client.raw(Method::GET, &format!("/v1/conversations?{query}"))).await.expect(200);
     assert_eq!(page.header(IGNORED), "");
-    page.json[resources].as_array().unwrap().iter().map(|listed| listed["id"].clone()).collect()
+    page.json["conversations"].as_array().unwrap().iter().map(|listed| listed["id"].clone()).collect()
 }
 
 #[tokio::test]
 async fn an_untouched_conversation_keeps_its_position_and_its_dates() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let user = fresh("user");
-        let old = fresh("old");
-        let new = fresh("new");
-        for (id, date) in [(&old, "2001-01-01T00:00:00.000Z"), (&new, "2002-01-01T00:00:00.000Z")] {
-            let settings = json!({"metadata": {"user": user}, "created_at": date, "updated_at": date});
-            client.put(id, settings).await.expect(201);
-        }
-        let path = format!("{old}/metadata?touch=false");
-        let renamed = client.send(Method::PATCH, &path, json!({"title": "Taxes"})).await.expect(200).json;
-        assert_eq!((&renamed["version"], &renamed["metadata"]["title"]), (&json!(1), &json!("Taxes")));
-        assert_eq!(renamed["updated_at"], "2001-01-01T00:00:00.000Z");
-        let query = format!("order=updated&metadata[user]={user}");
-        assert_eq!(listed(&client, &query).await, [json!(new), json!(old)]);
-        client.send(Method::PATCH, &format!("{old}/metadata"), json!({"title": "Tax"})).await.expect(200);
-        assert_eq!(listed(&client, &query).await, [json!(old), json!(new)]);
+    let client = Client::shared();
+    let user = fresh("user");
+    let old = fresh("old");
+    let new = fresh("new");
+    for (id, date) in [(&old, "2001-01-01T00:00:00.000Z"), (&new, "2002-01-01T00:00:00.000Z")] {
+        let settings = json!({"metadata": {"user": user}, "created_at": date, "updated_at": date});
+        client.put(id, settings).await.expect(201);
     }
+    let path = format!("{old}/metadata?touch=false");
+    let renamed = client.send(Method::PATCH, &path, json!({"title": "Taxes"})).await.expect(200).json;
+    assert_eq!((&renamed["version"], &renamed["metadata"]["title"]), (&json!(1), &json!("Taxes")));
+    assert_eq!(renamed["updated_at"], "2001-01-01T00:00:00.000Z");
+    let query = format!("order=updated&metadata[user]={user}");
+    assert_eq!(listed(&client, &query).await, [json!(new), json!(old)]);
+    client.send(Method::PATCH, &format!("{old}/metadata"), json!({"title": "Tax"})).await.expect(200);
+    assert_eq!(listed(&client, &query).await, [json!(old), json!(new)]);
 }
 
 #[tokio::test]
 async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("rated");
     client.create(&id).await;
     let call = tool_call("c", "look", "{}");
@@ -69,7 +66,7 @@ async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
 
 #[tokio::test]
 async fn camel_case_counts_and_unknown_names_are_listed() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("camel");
     let settings = json!({"tokenBudget": 500, "triggerRatio": 0.1, "trigger_ratio": 0.5, "expiresInSeconds": null,
                           "budget\n€": 1, "policy": {"config": {"maxTokens": 300}}});
@@ -98,7 +95,7 @@ async fn camel_case_counts_and_unknown_names_are_listed() {
 
 #[tokio::test]
 async fn an_unknown_name_is_rejected_where_ignoring_it_does_harm() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("misspelt");
     client.create(&id).await;
     client.say(&id, "Hello", 1).await;
@@ -146,7 +143,7 @@ async fn an_unknown_name_is_rejected_where_ignoring_it_does_harm() {
 
 #[tokio::test]
 async fn an_unset_time_changes_nothing() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("unset");
     let before = client.put(&id, json!({"expires_at": "2999-01-01T00:00:00Z"})).await.expect(201).json;
     for unset in ["0001-01-01T00:00:00Z", "0001-01-01T00:00:00", "0000-12-31T16:07:02-07:52"] {
@@ -164,7 +161,7 @@ async fn an_unset_time_changes_nothing() {
 
 #[tokio::test]
 async fn dates_may_lack_a_zone_or_be_in_milliseconds() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     for date in [json!("2001-02-03T04:05:06"), json!("2001-02-03 04:05:06"), json!(981_173_106_000_u64)] {
         let id = fresh("dated");
         let created = client.put(&id, json!({"created_at": date})).await.expect(201).json;
@@ -180,7 +177,7 @@ async fn dates_may_lack_a_zone_or_be_in_milliseconds() {
 
 #[tokio::test]
 async fn the_root_leads_browsers_to_the_console_and_programs_to_the_api() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let root = Response::of(client.raw(Method::GET, "/")).await.expect(200).json;
     assert_eq!(root["version"], env!("CARGO_PKG_VERSION"));
     for link in root["links"].as_object().unwrap().values() {

@@ -5,79 +5,71 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh, shared};
+use crate::harness::{Client, TestServer, fresh, shared};
 
 #[tokio::test]
 async fn a_conversation_is_created_with_defaults_then_updated() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("defaults");
-        let created = client.put(&id, json!({})).await.expect(201).json;
-        assert_eq!(created["id"], json!(id));
-        assert_eq!(created["token_budget"], 8_000);
-        assert_eq!(created["trigger_ratio"], 0.7);
-        assert_eq!(created["policy"], json!({"strategy": "last_n", "config": {"limit": 400}}));
-        assert_eq!(created["metadata"], json!({}));
-        assert_eq!(
-            (&created["status"], &created["version"], &created["last_seq"]),
-            (&json!("active"), &json!(0), &json!(0))
-        );
-        assert!(created["created_at"].as_str().unwrap().ends_with('Z'));
-        assert_eq!(created["created_at"], created["updated_at"]);
-        assert_eq!(client.get(&id).await.expect(200).json, created);
+    let client = Client::shared();
+    let id = fresh("defaults");
+    let created = client.put(&id, json!({})).await.expect(201).json;
+    assert_eq!(created["id"], json!(id));
+    assert_eq!(created["token_budget"], 8_000);
+    assert_eq!(created["trigger_ratio"], 0.7);
+    assert_eq!(created["policy"], json!({"strategy": "last_n", "config": {"limit": 400}}));
+    assert_eq!(created["metadata"], json!({}));
+    assert_eq!(
+        (&created["status"], &created["version"], &created["last_seq"]),
+        (&json!("active"), &json!(0), &json!(0))
+    );
+    assert!(created["created_at"].as_str().unwrap().ends_with('Z'));
+    assert_eq!(created["created_at"], created["updated_at"]);
+    assert_eq!(client.get(&id).await.expect(200).json, created);
 
-        let unchanged = client.put(&id, json!({"token_budget": 8000})).await.expect(200).json;
-        assert_eq!(unchanged, created, "what changes nothing changes no version");
-        let changed =
-            client.put(&id, json!({"token_budget": 9000, "metadata": {"a": 1}})).await.expect(200).json;
-        assert_eq!((&changed["version"], &changed["token_budget"]), (&json!(1), &json!(9_000)));
-        let kept = client.put(&id, json!({"trigger_ratio": 0.5})).await.expect(200).json;
-        assert_eq!(
-            (&kept["token_budget"], &kept["metadata"]),
-            (&json!(9_000), &json!({"a": 1})),
-            "omitted fields stay"
-        );
-    }
+    let unchanged = client.put(&id, json!({"token_budget": 8000})).await.expect(200).json;
+    assert_eq!(unchanged, created, "what changes nothing changes no version");
+    let changed = client.put(&id, json!({"token_budget": 9000, "metadata": {"a": 1}})).await.expect(200).json;
+    assert_eq!((&changed["version"], &changed["token_budget"]), (&json!(1), &json!(9_000)));
+    let kept = client.put(&id, json!({"trigger_ratio": 0.5})).await.expect(200).json;
+    assert_eq!(
+        (&kept["token_budget"], &kept["metadata"]),
+        (&json!(9_000), &json!({"a": 1})),
+        "omitted fields stay"
+    );
 }
 
 #[tokio::test]
 async fn the_body_of_a_put_may_be_absent() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let response = client.request(Method::PUT, &fresh("bare")).send().await.unwrap();
     assert_eq!(response.status(), 201);
 }
 
 #[tokio::test]
 async fn ids_are_checked() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        for id in ["A-z_0.9~:@", "a+b!", "%C3%A9t%C3%A9", &"x".repeat(512), &"%F0%9F%A6%99".repeat(128)] {
-            let response = client.put(id, json!({})).await;
-            assert!(response.is_success(), "{}", response.text);
-        }
-        for id in ["a%00b", "a%0Ab", "a%C2%85b", "%FF", &"x".repeat(513), &"%C3%A9".repeat(257)] {
-            for (method, path) in [
-                (Method::GET, "/tail".to_owned()),
-                (Method::PUT, id.to_owned()),
-                (Method::GET, id.to_owned()),
-                (Method::GET, client.log(id)),
-                (Method::POST, client.log(id)),
-                (Method::GET, format!("{id}/{}", words.window)),
-                (Method::GET, format!("{id}/stream")),
-            ] {
-                let message = client.send(method, &path, json!({})).await.fails(400, "invalid_id");
-                assert!(
-                    message.starts_with(&format!("A {}", words.resources.trim_end_matches('s'))),
-                    "{message}"
-                );
-            }
+    let client = Client::shared();
+    for id in ["A-z_0.9~:@", "a+b!", "%C3%A9t%C3%A9", &"x".repeat(512), &"%F0%9F%A6%99".repeat(128)] {
+        let response = client.put(id, json!({})).await;
+        assert!(response.is_success(), "{}", response.text);
+    }
+    for id in ["a%00b", "a%0Ab", "a%C2%85b", "%FF", &"x".repeat(513), &"%C3%A9".repeat(257)] {
+        for (method, path) in [
+            (Method::GET, "/tail".to_owned()),
+            (Method::PUT, id.to_owned()),
+            (Method::GET, id.to_owned()),
+            (Method::GET, client.log(id)),
+            (Method::POST, client.log(id)),
+            (Method::GET, format!("{id}/window")),
+            (Method::GET, format!("{id}/stream")),
+        ] {
+            let message = client.send(method, &path, json!({})).await.fails(400, "invalid_id");
+            assert!(message.starts_with("A conversation"), "{message}");
         }
     }
 }
 
 #[tokio::test]
 async fn dates_of_elsewhere_are_kept() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("dated");
     let dates = json!({"created_at": "2001-02-03T04:05:06.000Z", "updated_at": "2002-02-03T04:05:06.000Z"});
     let created = client.put(&id, dates.clone()).await.expect(201).json;
@@ -106,32 +98,30 @@ async fn gone(client: &Client, id: &str, since: Instant) -> Duration {
 #[tokio::test]
 async fn a_conversation_is_erased_when_its_time_is_over() {
     let second = Duration::from_secs(1);
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        // A busy machine may need more than one attempt to be on time.
-        for attempt in 0.. {
-            let kept = fresh("kept");
-            let id = fresh("expiring");
-            client.put(&kept, json!({"expires_in_seconds": 1})).await.expect(201);
-            client.put(&kept, json!({"expires_in_seconds": null})).await.expect(200);
-            let begun = Instant::now();
-            let created = client.put(&id, json!({"expires_in_seconds": 1})).await.expect(201).json;
-            assert_eq!(created["expires_in_seconds"], 1);
-            let lasted = gone(&client, &id, begun).await;
-            assert!(lasted > second.mul_f32(0.99), "{lasted:?}");
-            let kept = client.get(&kept).await.expect(200).json;
-            assert_eq!((&kept["expires_in_seconds"], &kept["expires_at"]), (&Value::Null, &Value::Null));
-            if lasted < 2 * second {
-                break;
-            }
-            assert!(attempt < 5, "the last one took {lasted:?}");
+    let client = Client::shared();
+    // A busy machine may need more than one attempt to be on time.
+    for attempt in 0.. {
+        let kept = fresh("kept");
+        let id = fresh("expiring");
+        client.put(&kept, json!({"expires_in_seconds": 1})).await.expect(201);
+        client.put(&kept, json!({"expires_in_seconds": null})).await.expect(200);
+        let begun = Instant::now();
+        let created = client.put(&id, json!({"expires_in_seconds": 1})).await.expect(201).json;
+        assert_eq!(created["expires_in_seconds"], 1);
+        let lasted = gone(&client, &id, begun).await;
+        assert!(lasted > second.mul_f32(0.99), "{lasted:?}");
+        let kept = client.get(&kept).await.expect(200).json;
+        assert_eq!((&kept["expires_in_seconds"], &kept["expires_at"]), (&Value::Null, &Value::Null));
+        if lasted < 2 * second {
+            break;
         }
+        assert!(attempt < 5, "the last one took {lasted:?}");
     }
 }
 
 #[tokio::test]
 async fn a_conversation_may_end_at_a_date() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("dated-end");
     let far = json!({"expires_at": "2999-01-01T00:00:00.000Z"});
     let created = client.put(&id, far.clone()).await.expect(201).json;
@@ -156,7 +146,7 @@ async fn a_conversation_may_end_at_a_date() {
 
 #[tokio::test]
 async fn settings_are_validated() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("settings");
     for (body, field) in [
         (json!({"token_budget": "1"}), "token_budget"),
@@ -183,32 +173,30 @@ async fn settings_are_validated() {
 
 #[tokio::test]
 async fn deleting_tombstones() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("deleted");
-        client.send(Method::DELETE, &id, json!({})).await.fails(404, "not_found");
-        client.create(&id).await;
-        client.say(&id, "kept", 1).await;
-        for _ in 0..2 {
-            let response = client.request(Method::DELETE, &id).send().await.unwrap();
-            assert_eq!(response.status(), 204);
-            assert_eq!(response.bytes().await.unwrap().len(), 0);
-        }
-        let described = client.get(&id).await.expect(200).json;
-        assert_eq!((&described["status"], &described["version"]), (&json!("tombstoned"), &json!(2)));
-        assert_eq!(client.seqs(&client.get(&client.log(&id)).await.expect(200).json), [1], "reads go on");
-        let event = json!({words.event: {"role": "user", "content": "a"}});
-        client.post(&id, event).await.fails(409, "tombstoned");
-        client.put(&id, json!({"token_budget": 5})).await.fails(409, "tombstoned");
-        client.send(Method::PATCH, &format!("{id}/metadata"), json!({"a": 1})).await.fails(409, "tombstoned");
-        let replacement = json!({"replacement": [{"role": "system", "content": "s"}]});
-        client.send(Method::POST, &format!("{id}/compact"), replacement).await.fails(409, "tombstoned");
+    let client = Client::shared();
+    let id = fresh("deleted");
+    client.send(Method::DELETE, &id, json!({})).await.fails(404, "not_found");
+    client.create(&id).await;
+    client.say(&id, "kept", 1).await;
+    for _ in 0..2 {
+        let response = client.request(Method::DELETE, &id).send().await.unwrap();
+        assert_eq!(response.status(), 204);
+        assert_eq!(response.bytes().await.unwrap().len(), 0);
     }
+    let described = client.get(&id).await.expect(200).json;
+    assert_eq!((&described["status"], &described["version"]), (&json!("tombstoned"), &json!(2)));
+    assert_eq!(client.seqs(&client.get(&client.log(&id)).await.expect(200).json), [1], "reads go on");
+    let event = json!({"event": {"role": "user", "content": "a"}});
+    client.post(&id, event).await.fails(409, "tombstoned");
+    client.put(&id, json!({"token_budget": 5})).await.fails(409, "tombstoned");
+    client.send(Method::PATCH, &format!("{id}/metadata"), json!({"a": 1})).await.fails(409, "tombstoned");
+    let replacement = json!({"replacement": [{"role": "system", "content": "s"}]});
+    client.send(Method::POST, &format!("{id}/compact"), replacement).await.fails(409, "tombstoned");
 }
 
 #[tokio::test]
 async fn metadata_is_merged() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("metadata");
     let path = format!("{id}/metadata");
     client.send(Method::PATCH, &path, json!({"a": 1})).await.fails(404, "not_found");
@@ -225,7 +213,7 @@ async fn metadata_is_merged() {
 
 #[tokio::test]
 async fn the_long_forms_of_requests_are_understood() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("first");
     let policy = json!({"strategy": "last_n", "config": {"limit": 400, "trigger_ratio": 0.7}});
     client.put(&id, json!({"token_budget": 1_000_000, "policy": policy})).await.expect(201);
@@ -248,7 +236,7 @@ async fn the_long_forms_of_requests_are_understood() {
 
 #[tokio::test]
 async fn metadata_that_grows_too_long_is_rejected_alike() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("long-metadata");
     let half = "x".repeat(40_000);
     let whole = client.put(&id, json!({"metadata": {"a": half, "b": half}})).await;
@@ -262,7 +250,7 @@ async fn metadata_that_grows_too_long_is_rejected_alike() {
 
 #[tokio::test]
 async fn a_filter_takes_values_as_they_are_shown() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("verbatim-filter");
     let metadata = r#"{"long":12345678901234567890123,"exp":1e2,"on":true,"text":"a\u00e9","digits":"7"}"#;
     let body = format!(r#"{{"metadata":{metadata}}}"#);
@@ -285,46 +273,44 @@ async fn a_filter_takes_values_as_they_are_shown() {
 
 #[tokio::test]
 async fn listing_pages_in_id_order_with_filters() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let prefix = fresh("listed");
-        for n in 0..5 {
-            let metadata = json!({"n": n, "kind": if n % 2 == 0 { "even" } else { "odd" }});
-            client.put(&format!("{prefix}:{n}"), json!({"metadata": metadata})).await.expect(201);
-        }
-        client.request(Method::DELETE, &format!("{prefix}:4")).send().await.unwrap();
-        let all = ids(&client, &format!("?prefix={prefix}:")).await;
-        let expected: Vec<String> = (0..5).map(|n| format!("{prefix}:{n}")).collect();
-        assert_eq!(all, expected);
-        assert_eq!(ids(&client, &format!("?prefix={prefix}:&limit=2")).await, expected, "page by page");
-        let select = |wanted: &[usize]| wanted.iter().map(|n| expected[*n].clone()).collect::<Vec<_>>();
-        assert_eq!(ids(&client, &format!("?prefix={prefix}:&status=tombstoned")).await, select(&[4]));
-        assert_eq!(ids(&client, &format!("?prefix={prefix}:&status=active")).await, select(&[0, 1, 2, 3]));
-        assert_eq!(ids(&client, &format!("?prefix={prefix}:&metadata.kind=odd")).await, select(&[1, 3]));
-        assert_eq!(
-            ids(&client, &format!("?prefix={prefix}:&metadata.kind=odd&metadata.n=3")).await,
-            select(&[3])
-        );
-        for (query, name) in [
-            ("limit=0", "limit"),
-            ("limit=1001", "limit"),
-            ("status=gone", "status"),
-            ("cursor=a*b", "cursor"),
-            ("cursor=a%00b", "cursor"),
-            ("order=updated&cursor=a", "cursor"),
-            ("order=newest", "order"),
-        ] {
-            let response = list(&client, &format!("?{query}")).await;
-            assert!(response.fails(400, "invalid_request").starts_with(name));
-        }
+    let client = Client::shared();
+    let prefix = fresh("listed");
+    for n in 0..5 {
+        let metadata = json!({"n": n, "kind": if n % 2 == 0 { "even" } else { "odd" }});
+        client.put(&format!("{prefix}:{n}"), json!({"metadata": metadata})).await.expect(201);
+    }
+    client.request(Method::DELETE, &format!("{prefix}:4")).send().await.unwrap();
+    let all = ids(&client, &format!("?prefix={prefix}:")).await;
+    let expected: Vec<String> = (0..5).map(|n| format!("{prefix}:{n}")).collect();
+    assert_eq!(all, expected);
+    assert_eq!(ids(&client, &format!("?prefix={prefix}:&limit=2")).await, expected, "page by page");
+    let select = |wanted: &[usize]| wanted.iter().map(|n| expected[*n].clone()).collect::<Vec<_>>();
+    assert_eq!(ids(&client, &format!("?prefix={prefix}:&status=tombstoned")).await, select(&[4]));
+    assert_eq!(ids(&client, &format!("?prefix={prefix}:&status=active")).await, select(&[0, 1, 2, 3]));
+    assert_eq!(ids(&client, &format!("?prefix={prefix}:&metadata.kind=odd")).await, select(&[1, 3]));
+    assert_eq!(
+        ids(&client, &format!("?prefix={prefix}:&metadata.kind=odd&metadata.n=3")).await,
+        select(&[3])
+    );
+    for (query, name) in [
+        ("limit=0", "limit"),
+        ("limit=1001", "limit"),
+        ("status=gone", "status"),
+        ("cursor=a*b", "cursor"),
+        ("cursor=a%00b", "cursor"),
+        ("order=updated&cursor=a", "cursor"),
+        ("order=newest", "order"),
+    ] {
+        let response = list(&client, &format!("?{query}")).await;
+        assert!(response.fails(400, "invalid_request").starts_with(name));
     }
 }
 
 #[tokio::test]
 async fn the_newest_conversations_come_first() {
     let indexed = TestServer::start(|config| config.indexed_metadata = vec!["user".into()]);
-    for (words, address) in [(CONVERSATIONS, indexed.address), (CONVERSATIONS, shared())] {
-        let client = Client::new(words, address);
+    for address in [indexed.address, shared()] {
+        let client = Client::new(address);
         let prefix = fresh("newest");
         for n in 0..12 {
             let metadata = json!({"user": n % 3, "kind": if n % 2 == 0 { "even" } else { "odd" }});
@@ -334,7 +320,7 @@ async fn the_newest_conversations_come_first() {
             client.say(&format!("{prefix}:{n:02}"), "back again", 1).await;
         }
         let all = list(&client, &format!("?prefix={prefix}:")).await.expect(200).json;
-        let mut all = all[words.resources].as_array().unwrap().clone();
+        let mut all = all["conversations"].as_array().unwrap().clone();
         // Conversations of the same millisecond stay in the order of their ids.
         all.sort_by(|a, b| b["updated_at"].as_str().cmp(&a["updated_at"].as_str()));
         let expected = |wanted: &dyn Fn(&Value) -> bool| {
@@ -363,7 +349,7 @@ async fn the_newest_conversations_come_first() {
         let other_order = list(&client, &format!("?cursor={cursor}")).await;
         assert!(other_order.fails(400, "invalid_request").contains("same order"));
         let rest = list(&client, &format!("{query}&cursor={cursor}")).await.expect(200).json;
-        let rest = rest[words.resources].as_array().unwrap().iter();
+        let rest = rest["conversations"].as_array().unwrap().iter();
         let rest: Vec<&str> = rest.map(|conversation| conversation["id"].as_str().unwrap()).collect();
         let left: Vec<String> = expected(&|_| true).into_iter().skip(4).filter(|id| *id != moved).collect();
         assert_eq!(rest, left);
@@ -372,7 +358,7 @@ async fn the_newest_conversations_come_first() {
 }
 
 async fn list(client: &Client, query: &str) -> support::client::Response {
-    let path = format!("/v1/{}{query}", client.words.resources);
+    let path = format!("/v1/conversations{query}");
     support::client::Response::of(client.raw(Method::GET, &path)).await
 }
 
@@ -382,7 +368,7 @@ async fn ids(client: &Client, query: &str) -> Vec<String> {
     let mut cursor = String::new();
     loop {
         let page = list(client, &format!("{query}{cursor}")).await.expect(200).json;
-        let items = page[client.words.resources].as_array().unwrap();
+        let items = page["conversations"].as_array().unwrap();
         ids.extend(items.iter().map(|item| item["id"].as_str().unwrap().to_owned()));
         match &page["next_cursor"] {
             Value::String(next) => cursor = format!("&cursor={next}"),
@@ -393,7 +379,7 @@ async fn ids(client: &Client, query: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn every_write_takes_if_version_in_the_body_and_in_the_query() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("guarded");
     client.create(&id).await;
     client.say(&id, "a", 1).await;
@@ -423,7 +409,7 @@ async fn every_write_takes_if_version_in_the_body_and_in_the_query() {
 
 #[tokio::test]
 async fn the_order_by_creation_ignores_later_changes() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let user = fresh("creator");
     for (name, year) in [("a", 2022), ("b", 2020), ("c", 2021), ("d", 2023)] {
         let settings = json!({"created_at": format!("{year}-01-01T00:00:00Z"), "metadata": {"user": user}});

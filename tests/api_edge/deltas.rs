@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 /// A client that keeps its last list.
 struct Reader {
@@ -48,7 +48,7 @@ async fn add_turns(client: &Client, id: &str, turns: std::ops::Range<u32>) {
 
 #[tokio::test]
 async fn a_delta_has_what_is_new_and_gives_the_whole_window() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     for (query, pointer) in [
         ("recall=false", "/messages"),
         ("format=anthropic&cache_ttl=5m", "/request/messages"),
@@ -86,7 +86,7 @@ async fn a_delta_has_what_is_new_and_gives_the_whole_window() {
 
 #[tokio::test]
 async fn a_delta_token_is_checked() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("delta-token");
     client.create(&id).await;
     let mut reader =
@@ -99,7 +99,7 @@ async fn a_delta_token_is_checked() {
 
 #[tokio::test]
 async fn a_response_tells_whether_a_reply_is_open() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("reply-status");
     client.create(&id).await;
     let status = async |reply: &str| {

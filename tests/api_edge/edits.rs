@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use support::client::{Response, text_of};
 use support::messages::{tool_call, tool_result};
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{Client, fresh};
 
 async fn chat(client: &Client, format: &str, events: Value) -> String {
     let id = fresh("edited");
-    client.post(&id, json!({"create": {}, "format": format, client.words.events: events})).await.expect(201);
+    client.post(&id, json!({"create": {}, "format": format, "events": events})).await.expect(201);
     id
 }
 
@@ -28,50 +28,48 @@ fn texts(events: &[Value]) -> Vec<&str> {
 
 #[tokio::test]
 async fn an_edit_replaces_one_message_and_the_later_ones_stay_as_they_are() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let events = json!([
-            {"role": "user", "content": "Plan Rom."},
-            {"id": "a1", "role": "assistant", "content": "The Form.", "created_at": 17, "metadata": {"by": "x"}},
-            {"id": "q2", "role": "user", "content": "And then?"},
-        ]);
-        let id = chat(&client, "openai-chat", events).await;
-        for name in ["a1", "q2"] {
-            client
-                .send(Method::PATCH, &format!("{}/{name}/metadata", client.log(&id)), json!({"rating": 5}))
-                .await;
-        }
-        let before = page(&client, &id).await;
-        let body = json!({words.event: {"role": "assistant", "content": "The Forum."}});
-        for (name, changed) in [("2", true), ("2", false), ("a1", false)] {
-            let edited = edit(&client, &id, name, body.clone()).await.expect(200).json;
-            assert_eq!(edited, json!({"version": 10, "seq": 4, "changed": changed}));
-        }
-        let after = page(&client, &id).await;
-        assert_eq!(texts(&after), ["Plan Rom.", "The Forum.", "And then?"]);
-        for field in ["id", "created_at", "metadata"] {
-            assert_eq!([&after[1][field], &after[2][field]], [&before[1][field], &before[2][field]]);
-        }
-        assert_eq!(
-            (&after[1]["versions"], &after[2]["inserted_at"]),
-            (&json!([2, 4]), &before[2]["inserted_at"])
-        );
-        let window = client.get(&format!("{id}/{}", words.window)).await.json;
-        assert_eq!(texts(window["messages"].as_array().unwrap()), texts(&after));
-
-        client.send(Method::POST, &format!("{id}/switch"), json!({"to_seq": 2})).await.expect(200);
-        let restored = page(&client, &id).await;
-        assert_eq!((texts(&restored), &restored[1]["metadata"]), (texts(&before), &before[1]["metadata"]));
-
-        client.send(Method::DELETE, &format!("{}/a1", client.log(&id)), json!({})).await.expect(202);
-        edit(&client, &id, "a1", body).await.fails(400, "invalid_range");
-        assert!(!client.get(&client.log(&id)).await.text.contains("The For"));
+    let client = Client::shared();
+    let events = json!([
+        {"role": "user", "content": "Plan Rom."},
+        {"id": "a1", "role": "assistant", "content": "The Form.", "created_at": 17, "metadata": {"by": "x"}},
+        {"id": "q2", "role": "user", "content": "And then?"},
+    ]);
+    let id = chat(&client, "openai-chat", events).await;
+    for name in ["a1", "q2"] {
+        client
+            .send(Method::PATCH, &format!("{}/{name}/metadata", client.log(&id)), json!({"rating": 5}))
+            .await;
     }
+    let before = page(&client, &id).await;
+    let body = json!({"event": {"role": "assistant", "content": "The Forum."}});
+    for (name, changed) in [("2", true), ("2", false), ("a1", false)] {
+        let edited = edit(&client, &id, name, body.clone()).await.expect(200).json;
+        assert_eq!(edited, json!({"version": 10, "seq": 4, "changed": changed}));
+    }
+    let after = page(&client, &id).await;
+    assert_eq!(texts(&after), ["Plan Rom.", "The Forum.", "And then?"]);
+    for field in ["id", "created_at", "metadata"] {
+        assert_eq!([&after[1][field], &after[2][field]], [&before[1][field], &before[2][field]]);
+    }
+    assert_eq!(
+        (&after[1]["versions"], &after[2]["inserted_at"]),
+        (&json!([2, 4]), &before[2]["inserted_at"])
+    );
+    let window = client.get(&format!("{id}/window")).await.json;
+    assert_eq!(texts(window["messages"].as_array().unwrap()), texts(&after));
+
+    client.send(Method::POST, &format!("{id}/switch"), json!({"to_seq": 2})).await.expect(200);
+    let restored = page(&client, &id).await;
+    assert_eq!((texts(&restored), &restored[1]["metadata"]), (texts(&before), &before[1]["metadata"]));
+
+    client.send(Method::DELETE, &format!("{}/a1", client.log(&id)), json!({})).await.expect(202);
+    edit(&client, &id, "a1", body).await.fails(400, "invalid_range");
+    assert!(!client.get(&client.log(&id)).await.text.contains("The For"));
 }
 
 #[tokio::test]
 async fn a_key_recognises_a_retry_after_later_edits() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = chat(&client, "openai-chat", json!([{"id": "q", "role": "user", "content": "one"}])).await;
     let to = |text, key| json!({"event": {"role": "user", "content": text}, "idempotency_key": key});
     edit(&client, &id, "q", to("two", "a")).await.expect(200);
@@ -87,7 +85,7 @@ async fn a_key_recognises_a_retry_after_later_edits() {
 
 #[tokio::test]
 async fn an_edit_keeps_role_id_and_tool_calls() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let tool =
         |id, state| json!({"type": "tool-pay", "toolCallId": id, "state": state, "input": {}, "output": 1});
     let reply = |parts: Value| json!({"role": "assistant", "parts": parts});
@@ -114,7 +112,7 @@ async fn an_edit_keeps_role_id_and_tool_calls() {
 
 #[tokio::test]
 async fn a_result_is_shortened_or_removed_with_its_call() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let call = tool_call("c", "f", "{}");
     let parts = json!([{"type": "text", "text": "long"}, {"type": "text", "text": "longer"}]);
     let events = json!([
@@ -141,7 +139,7 @@ async fn a_result_is_shortened_or_removed_with_its_call() {
 
 #[tokio::test]
 async fn a_writer_edits_its_turn_while_its_reply_stays_open_and_holds_the_queue() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let user = |text| json!({"role": "user", "content": text});
     let id = chat(&client, "openai-chat", json!([user("Card 4111"), user("Pay.")])).await;
     let reply = format!("{id}/replies/r");
@@ -162,7 +160,7 @@ async fn a_writer_edits_its_turn_while_its_reply_stays_open_and_holds_the_queue(
 
 #[tokio::test]
 async fn an_edit_waits_for_open_replies_and_for_a_choice_between_them() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = chat(&client, "openai-chat", json!([{"role": "user", "content": "Rom?"}])).await;
     let begin = async |name: &str| {
         let path = format!("{id}/replies/{name}");

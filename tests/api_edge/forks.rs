@@ -5,7 +5,7 @@ use reqwest::header::IF_NONE_MATCH;
 use serde_json::{Value, json};
 use support::client::Response;
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{Client, fresh};
 
 async fn fork(client: &Client, source: &str, at_seq: u64, id: &str) -> Response {
     client.put(id, json!({"fork_of": {"id": source, "at_seq": at_seq}})).await
@@ -30,62 +30,58 @@ async fn log(client: &Client, id: &str) -> Vec<Value> {
 
 /// What a model is shown.
 async fn shown(client: &Client, id: &str) -> Value {
-    let window = client.get(&format!("{id}/{}", client.words.window)).await.expect(200).json;
+    let window = client.get(&format!("{id}/window")).await.expect(200).json;
     window["messages"].clone()
 }
 
 #[tokio::test]
 async fn a_fork_continues_independently() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let source = fresh("source");
-        let id = fresh("fork");
-        let settings = json!({"metadata": {"user": "42"}, "token_budget": 900, "expires_in_seconds": 3_600});
-        client.put(&source, settings).await.expect(201);
-        client.say_all(&source, ["one", "two", "three", "four"].map(String::from)).await;
-        let before = (log(&client, &source).await, shown(&client, &source).await);
+    let client = Client::shared();
+    let source = fresh("source");
+    let id = fresh("fork");
+    let settings = json!({"metadata": {"user": "42"}, "token_budget": 900, "expires_in_seconds": 3_600});
+    client.put(&source, settings).await.expect(201);
+    client.say_all(&source, ["one", "two", "three", "four"].map(String::from)).await;
+    let before = (log(&client, &source).await, shown(&client, &source).await);
 
-        let forked = fork(&client, &source, 3, &id).await.expect(201).json;
-        let fields = ["last_seq", "metadata", "token_budget", "expires_in_seconds"];
-        let state = fields.map(|field| forked[field].clone());
-        assert_eq!(state, [json!(3), json!({"user": "42"}), json!(900), json!(3_600)]);
-        assert_eq!(log(&client, &id).await, before.0[..3]);
-        assert_eq!(shown(&client, &id).await.as_array().unwrap()[..], before.1.as_array().unwrap()[..3]);
-        assert_eq!(client.say(&id, "another", 1).await.json["seq"], 4);
-        client.put(&id, json!({"metadata": {}})).await.expect(200);
-        assert_eq!((log(&client, &source).await, shown(&client, &source).await), before);
+    let forked = fork(&client, &source, 3, &id).await.expect(201).json;
+    let fields = ["last_seq", "metadata", "token_budget", "expires_in_seconds"];
+    let state = fields.map(|field| forked[field].clone());
+    assert_eq!(state, [json!(3), json!({"user": "42"}), json!(900), json!(3_600)]);
+    assert_eq!(log(&client, &id).await, before.0[..3]);
+    assert_eq!(shown(&client, &id).await.as_array().unwrap()[..], before.1.as_array().unwrap()[..3]);
+    assert_eq!(client.say(&id, "another", 1).await.json["seq"], 4);
+    client.put(&id, json!({"metadata": {}})).await.expect(200);
+    assert_eq!((log(&client, &source).await, shown(&client, &source).await), before);
 
-        // It is there now, however often it is asked for.
-        fork(&client, &source, 3, &id).await.expect(200);
-        fork(&client, &source, 2, &id).await.fails(409, "exists");
-        let only_new = client.request(Method::PUT, &id).header(IF_NONE_MATCH, "*");
-        let only_new = only_new.json(&json!({"fork_of": {"id": source, "at_seq": 3}}));
-        Response::of(only_new).await.fails(412, "precondition_failed");
-    }
+    // It is there now, however often it is asked for.
+    fork(&client, &source, 3, &id).await.expect(200);
+    fork(&client, &source, 2, &id).await.fails(409, "exists");
+    let only_new = client.request(Method::PUT, &id).header(IF_NONE_MATCH, "*");
+    let only_new = only_new.json(&json!({"fork_of": {"id": source, "at_seq": 3}}));
+    Response::of(only_new).await.fails(412, "precondition_failed");
 }
 
 #[tokio::test]
 async fn what_cannot_be_forked_is_rejected() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let source = fresh("source");
-        let id = fresh("fork");
-        fork(&client, &source, 0, &id).await.fails(404, "not_found");
-        client.create(&source).await;
-        client.say(&source, "one", 1).await;
-        fork(&client, &source, 2, &id).await.fails(400, "invalid_range");
-        fork(&client, &source, 1, &source).await.fails(409, "exists");
-        let settings = json!({"fork_of": {"id": source, "at_seq": 1}, "token_budget": 5});
-        client.put(&id, settings).await.fails(400, "invalid_request");
-        client.get(&id).await.fails(404, "not_found");
-        erase(&client, &source).await;
-        fork(&client, &source, 1, &id).await.fails(404, "not_found");
-    }
+    let client = Client::shared();
+    let source = fresh("source");
+    let id = fresh("fork");
+    fork(&client, &source, 0, &id).await.fails(404, "not_found");
+    client.create(&source).await;
+    client.say(&source, "one", 1).await;
+    fork(&client, &source, 2, &id).await.fails(400, "invalid_range");
+    fork(&client, &source, 1, &source).await.fails(409, "exists");
+    let settings = json!({"fork_of": {"id": source, "at_seq": 1}, "token_budget": 5});
+    client.put(&id, settings).await.fails(400, "invalid_request");
+    client.get(&id).await.fails(404, "not_found");
+    erase(&client, &source).await;
+    fork(&client, &source, 1, &id).await.fails(404, "not_found");
 }
 
 #[tokio::test]
 async fn source_and_fork_can_each_be_erased() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let [source, first, second] = ["source", "first", "second"].map(fresh);
     client.create(&source).await;
     for batch in 0..3 {
@@ -110,7 +106,7 @@ async fn source_and_fork_can_each_be_erased() {
 /// A request waits until the fork has what it is about.
 #[tokio::test]
 async fn what_one_of_them_forgets_the_other_may_keep() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let source = fresh("source");
     let id = fresh("fork");
     client.create(&source).await;
@@ -126,7 +122,7 @@ async fn what_one_of_them_forgets_the_other_may_keep() {
 /// The page of a chat sends everything that it shows.
 #[tokio::test]
 async fn a_fork_knows_the_messages_of_its_source() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let source = fresh("source");
     let id = fresh("fork");
     client.create(&source).await;
@@ -148,7 +144,7 @@ async fn a_fork_with_too_large_summaries_is_told_so() {
         config.body_max_bytes = 256 << 10;
         config.batch_body_max_bytes = 256 << 10;
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("source").await;
     for seq in 1..=3 {
         client.say("source", "hello", 1).await;

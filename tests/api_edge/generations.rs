@@ -11,7 +11,7 @@ use support::client::Response;
 use support::process::Node;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{Client, PATIENCE, TestServer, fresh};
 use crate::streams::{Events, Socket};
 
 /// Erases a conversation. Returns the number of the erasure.
@@ -30,8 +30,8 @@ async fn with_header(
     Response::of(client.request(method, path).header(name, value).json(&body)).await
 }
 
-fn said(client: &Client, text: &str) -> Value {
-    json!({client.words.event: {"role": "user", "content": text}})
+fn said(text: &str) -> Value {
+    json!({"event": {"role": "user", "content": text}})
 }
 
 /// A conversation that was erased at version 3, after three events. Returns its id and its last `ETag`.
@@ -55,45 +55,42 @@ async fn second_generation(client: &Client) -> (String, String) {
 
 #[tokio::test]
 async fn an_erased_conversation_is_gone_and_its_id_is_free() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("erased");
-        client.put(&id, json!({"metadata": {"user": "42"}, "token_budget": 900})).await.expect(201);
-        client.say_all(&id, ["one", "two"].map(String::from)).await;
-        let erasure = erase(&client, &id).await;
-        let log = client.log(&id);
-        for path in [&id, &log, &format!("{log}/1"), &format!("{id}/tail"), &format!("{id}/{}", words.window)]
-        {
-            for query in ["", "?consistency=local"] {
-                client.get(&format!("{path}{query}")).await.fails(404, "not_found");
-            }
+    let client = Client::shared();
+    let id = fresh("erased");
+    client.put(&id, json!({"metadata": {"user": "42"}, "token_budget": 900})).await.expect(201);
+    client.say_all(&id, ["one", "two"].map(String::from)).await;
+    let erasure = erase(&client, &id).await;
+    let log = client.log(&id);
+    for path in [&id, &log, &format!("{log}/1"), &format!("{id}/tail"), &format!("{id}/window")] {
+        for query in ["", "?consistency=local"] {
+            client.get(&format!("{path}{query}")).await.fails(404, "not_found");
         }
-        for order in ["id", "updated"] {
-            let listing = format!("/v1/{}?prefix={id}&order={order}", words.resources);
-            let listed = Response::of(client.raw(Method::GET, &listing)).await.expect(200).json;
-            assert_eq!(listed[words.resources], json!([]));
-        }
-        assert_eq!(erase(&client, &id).await, erasure, "a repeated request gets the same response");
-        Response::of(client.request(Method::DELETE, &id)).await.fails(404, "not_found");
-
-        let new = client.create(&id).await.json;
-        let state = ["version", "last_seq", "metadata", "token_budget"].map(|field| new[field].clone());
-        assert_eq!(state, [json!(3), json!(0), json!({}), json!(8_000)]);
-        assert_eq!(client.say(&id, "three", 1).await.json["seq"], 1);
-        Response::of(client.request(Method::DELETE, &id)).await.expect(204);
-        assert_ne!(erase(&client, &id).await, erasure, "deleted ones can be erased too");
-        client.get(&id).await.fails(404, "not_found");
-
-        Response::of(client.request(Method::DELETE, "nowhere?erase=true")).await.fails(404, "not_found");
-        let wrong = Response::of(client.request(Method::DELETE, &format!("{id}?erase=maybe"))).await;
-        assert!(wrong.fails(400, "invalid_request").starts_with("erase must be"));
     }
+    for order in ["id", "updated"] {
+        let listing = format!("/v1/conversations?prefix={id}&order={order}");
+        let listed = Response::of(client.raw(Method::GET, &listing)).await.expect(200).json;
+        assert_eq!(listed["conversations"], json!([]));
+    }
+    assert_eq!(erase(&client, &id).await, erasure, "a repeated request gets the same response");
+    Response::of(client.request(Method::DELETE, &id)).await.fails(404, "not_found");
+
+    let new = client.create(&id).await.json;
+    let state = ["version", "last_seq", "metadata", "token_budget"].map(|field| new[field].clone());
+    assert_eq!(state, [json!(3), json!(0), json!({}), json!(8_000)]);
+    assert_eq!(client.say(&id, "three", 1).await.json["seq"], 1);
+    Response::of(client.request(Method::DELETE, &id)).await.expect(204);
+    assert_ne!(erase(&client, &id).await, erasure, "deleted ones can be erased too");
+    client.get(&id).await.fails(404, "not_found");
+
+    Response::of(client.request(Method::DELETE, "nowhere?erase=true")).await.fails(404, "not_found");
+    let wrong = Response::of(client.request(Method::DELETE, &format!("{id}?erase=maybe"))).await;
+    assert!(wrong.fails(400, "invalid_request").starts_with("erase must be"));
 }
 
 #[tokio::test]
 async fn an_erasure_tells_when_nothing_is_left() {
     let server = TestServer::start(|config| config.erase_within = Duration::from_secs(1));
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     client.say("a", "one", 1).await;
     let number = erase(&client, "a").await;
@@ -127,79 +124,71 @@ async fn an_erasure_tells_when_nothing_is_left() {
 
 #[tokio::test]
 async fn an_etag_or_a_version_of_the_old_generation_fits_no_new_one() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let (id, etag) = second_generation(&client).await;
-        let metadata = format!("{id}/metadata");
-        let log = client.log(&id);
-        for (method, path, body) in [
-            (Method::PUT, &id, json!({})),
-            (Method::PATCH, &metadata, json!({"a": 1})),
-            (Method::POST, &log, said(&client, "late")),
-            (Method::DELETE, &id, json!({})),
-        ] {
-            let late = with_header(&client, method, path, (IF_MATCH, &etag), body).await;
-            late.fails(412, "precondition_failed");
-        }
-        for (method, path, mut body) in
-            [(Method::PUT, &id, json!({})), (Method::POST, &log, said(&client, "late"))]
-        {
-            body["if_version"] = json!(3);
-            client.send(method, path, body).await.fails(409, "conflict");
-        }
-        let erase = format!("{id}?erase=true&if_version=3");
-        Response::of(client.request(Method::DELETE, &erase)).await.fails(409, "conflict");
-        let cached = client.request(Method::GET, &id).header(IF_NONE_MATCH, &etag);
-        assert_eq!(Response::of(cached).await.expect(200).json["version"], 5);
+    let client = Client::shared();
+    let (id, etag) = second_generation(&client).await;
+    let metadata = format!("{id}/metadata");
+    let log = client.log(&id);
+    for (method, path, body) in [
+        (Method::PUT, &id, json!({})),
+        (Method::PATCH, &metadata, json!({"a": 1})),
+        (Method::POST, &log, said("late")),
+        (Method::DELETE, &id, json!({})),
+    ] {
+        let late = with_header(&client, method, path, (IF_MATCH, &etag), body).await;
+        late.fails(412, "precondition_failed");
     }
+    for (method, path, mut body) in [(Method::PUT, &id, json!({})), (Method::POST, &log, said("late"))] {
+        body["if_version"] = json!(3);
+        client.send(method, path, body).await.fails(409, "conflict");
+    }
+    let erase = format!("{id}?erase=true&if_version=3");
+    Response::of(client.request(Method::DELETE, &erase)).await.fails(409, "conflict");
+    let cached = client.request(Method::GET, &id).header(IF_NONE_MATCH, &etag);
+    assert_eq!(Response::of(cached).await.expect(200).json["version"], 5);
 }
 
 #[tokio::test]
 async fn a_follower_of_the_old_generation_is_reset() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let (id, _) = second_generation(&client).await;
-        for cursor in 1..4 {
-            let mut socket = Socket::open(&client, &id, &format!("?cursor={cursor}")).await;
-            assert_eq!(socket.next().await.unwrap(), json!({"type": "reset", "version": 4}));
-            let event = socket.next().await.unwrap();
-            assert_eq!((&event["version"], &event["seq"]), (&json!(5), &json!(1)));
-            let mut events = Events::open(&client, &id, "?cursor=0", Some(cursor)).await;
-            assert_eq!(events.next().await, Some((4, json!({"type": "reset", "version": 4}))));
-            assert_eq!(events.next().await.unwrap().0, 5);
-        }
-        for cursor in [0, 4] {
-            let mut socket = Socket::open(&client, &id, &format!("?cursor={cursor}")).await;
-            assert_eq!(socket.next().await.unwrap()["seq"], 1, "nothing to reset at {cursor}");
-        }
+    let client = Client::shared();
+    let (id, _) = second_generation(&client).await;
+    for cursor in 1..4 {
+        let mut socket = Socket::open(&client, &id, &format!("?cursor={cursor}")).await;
+        assert_eq!(socket.next().await.unwrap(), json!({"type": "reset", "version": 4}));
+        let event = socket.next().await.unwrap();
+        assert_eq!((&event["version"], &event["seq"]), (&json!(5), &json!(1)));
+        let mut events = Events::open(&client, &id, "?cursor=0", Some(cursor)).await;
+        assert_eq!(events.next().await, Some((4, json!({"type": "reset", "version": 4}))));
+        assert_eq!(events.next().await.unwrap().0, 5);
+    }
+    for cursor in [0, 4] {
+        let mut socket = Socket::open(&client, &id, &format!("?cursor={cursor}")).await;
+        assert_eq!(socket.next().await.unwrap()["seq"], 1, "nothing to reset at {cursor}");
     }
 }
 
 #[tokio::test]
 async fn streams_end_with_the_erasure() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("followed");
-        client.create(&id).await;
-        client.say(&id, "one", 1).await;
-        let mut socket = Socket::open(&client, &id, "?cursor=0").await;
-        assert_eq!(socket.next().await.unwrap()["seq"], 1);
-        let mut events = Events::open(&client, &id, "", None).await;
-        erase(&client, &id).await;
-        // Its new generation is none of their business.
-        client.create(&id).await;
-        client.say(&id, "two", 1).await;
-        let end = json!({"type": "erased", "version": 1});
-        assert_eq!(socket.next().await.unwrap(), end);
-        assert_eq!(u16::from(socket.next().await.unwrap_err().expect("a close frame").code), 1000);
-        assert_eq!(events.next().await, Some((1, end)));
-        assert_eq!(events.next().await, None);
-    }
+    let client = Client::shared();
+    let id = fresh("followed");
+    client.create(&id).await;
+    client.say(&id, "one", 1).await;
+    let mut socket = Socket::open(&client, &id, "?cursor=0").await;
+    assert_eq!(socket.next().await.unwrap()["seq"], 1);
+    let mut events = Events::open(&client, &id, "", None).await;
+    erase(&client, &id).await;
+    // Its new generation is none of their business.
+    client.create(&id).await;
+    client.say(&id, "two", 1).await;
+    let end = json!({"type": "erased", "version": 1});
+    assert_eq!(socket.next().await.unwrap(), end);
+    assert_eq!(u16::from(socket.next().await.unwrap_err().expect("a close frame").code), 1000);
+    assert_eq!(events.next().await, Some((1, end)));
+    assert_eq!(events.next().await, None);
 }
 
 #[tokio::test]
 async fn a_reader_gets_nothing_more_of_an_erased_conversation() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("half-read");
     client.create(&id).await;
     let text = "x".repeat(500_000);
@@ -228,7 +217,7 @@ async fn a_reader_gets_nothing_more_of_an_erased_conversation() {
 
 #[tokio::test]
 async fn a_long_poll_ends_with_the_erasure() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("polled");
     client.create(&id).await;
     client.say(&id, "one", 1).await;
@@ -245,81 +234,74 @@ async fn a_long_poll_ends_with_the_erasure() {
 
 #[tokio::test]
 async fn a_page_after_a_cursor_of_the_old_generation_begins_at_the_start() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let (id, _) = erased(&client).await;
-        client.create(&id).await;
-        let log = client.log(&id);
-        let empty = json!({words.events: [], "next_cursor": 0, "has_more": false, "reset": true});
-        assert_eq!(client.get(&format!("{log}?cursor=3&wait=60")).await.expect(200).json, empty);
-        client.say(&id, "four", 1).await;
-        for query in ["cursor=3", "cursor=2&consistency=local", "cursor=3&wait=60"] {
-            let page = client.get(&format!("{log}?{query}")).await.expect(200).json;
-            assert_eq!((client.seqs(&page), &page["reset"]), (vec![1], &json!(true)), "{query}");
-            assert_eq!(page["next_cursor"], 1);
-        }
-        for query in ["cursor=1", "cursor=0", "cursor=9&order=desc"] {
-            let page = client.get(&format!("{log}?{query}")).await.expect(200).json;
-            assert_eq!(page["reset"], json!(null), "{query}");
-        }
+    let client = Client::shared();
+    let (id, _) = erased(&client).await;
+    client.create(&id).await;
+    let log = client.log(&id);
+    let empty = json!({"events": [], "next_cursor": 0, "has_more": false, "reset": true});
+    assert_eq!(client.get(&format!("{log}?cursor=3&wait=60")).await.expect(200).json, empty);
+    client.say(&id, "four", 1).await;
+    for query in ["cursor=3", "cursor=2&consistency=local", "cursor=3&wait=60"] {
+        let page = client.get(&format!("{log}?{query}")).await.expect(200).json;
+        assert_eq!((client.seqs(&page), &page["reset"]), (vec![1], &json!(true)), "{query}");
+        assert_eq!(page["next_cursor"], 1);
+    }
+    for query in ["cursor=1", "cursor=0", "cursor=9&order=desc"] {
+        let page = client.get(&format!("{log}?{query}")).await.expect(200).json;
+        assert_eq!(page["reset"], json!(null), "{query}");
     }
 }
 
 #[tokio::test]
 async fn keys_and_ids_of_the_old_generation_are_new_again() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("keys");
-        let keyed = |text: &str| {
-            let mut body = said(&client, text);
-            body["idempotency_key"] = json!("job-1");
-            body
-        };
-        let named = |text: &str| {
-            let message = json!({"id": "msg-1", "role": "user", "parts": [{"type": "text", "text": text}]});
-            json!({words.event: message, "format": "ai-sdk"})
-        };
-        for text in ["one", "two"] {
-            client.create(&id).await;
-            for (seq, body) in [(1, keyed(text)), (2, named(text))] {
-                assert_eq!(client.post(&id, body.clone()).await.expect(201).json["seq"], seq);
-                assert_eq!(client.post(&id, body).await.expect(200).json["deduped"], true);
-            }
-            erase(&client, &id).await;
+    let client = Client::shared();
+    let id = fresh("keys");
+    let keyed = |text: &str| {
+        let mut body = said(text);
+        body["idempotency_key"] = json!("job-1");
+        body
+    };
+    let named = |text: &str| {
+        let message = json!({"id": "msg-1", "role": "user", "parts": [{"type": "text", "text": text}]});
+        json!({"event": message, "format": "ai-sdk"})
+    };
+    for text in ["one", "two"] {
+        client.create(&id).await;
+        for (seq, body) in [(1, keyed(text)), (2, named(text))] {
+            assert_eq!(client.post(&id, body.clone()).await.expect(201).json["seq"], seq);
+            assert_eq!(client.post(&id, body).await.expect(200).json["deduped"], true);
         }
+        erase(&client, &id).await;
     }
 }
 
 /// An agent still works on a conversation that its user erases. Its result comes later.
 #[tokio::test]
 async fn a_late_result_does_not_bring_a_conversation_back() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let (id, etag) = erased(&client).await;
-        let result = said(&client, "the job is done");
-        client.post(&id, result.clone()).await.fails(404, "not_found");
-        let mut creating = result.clone();
-        creating["create"] = json!({});
-        let rejected = client.post(&id, creating.clone()).await;
-        rejected.fails(409, "erased");
-        let retry_after_ms = rejected.json["retry_after_ms"].as_u64().unwrap();
-        assert!((1..=600_000).contains(&retry_after_ms), "{retry_after_ms}");
-        client.get(&id).await.fails(404, "not_found");
+    let client = Client::shared();
+    let (id, etag) = erased(&client).await;
+    let result = said("the job is done");
+    client.post(&id, result.clone()).await.fails(404, "not_found");
+    let mut creating = result.clone();
+    creating["create"] = json!({});
+    let rejected = client.post(&id, creating.clone()).await;
+    rejected.fails(409, "erased");
+    let retry_after_ms = rejected.json["retry_after_ms"].as_u64().unwrap();
+    assert!((1..=600_000).contains(&retry_after_ms), "{retry_after_ms}");
+    client.get(&id).await.fails(404, "not_found");
 
-        // The user creates it again. Only a condition keeps out those who do not know of that.
-        client.create(&id).await;
-        let late =
-            with_header(&client, Method::POST, &client.log(&id), (IF_MATCH, &etag), result.clone()).await;
-        late.fails(412, "precondition_failed");
-        client.post(&id, result).await.expect(201);
-        client.post(&id, creating).await.expect(201);
-    }
+    // The user creates it again. Only a condition keeps out those who do not know of that.
+    client.create(&id).await;
+    let late = with_header(&client, Method::POST, &client.log(&id), (IF_MATCH, &etag), result.clone()).await;
+    late.fails(412, "precondition_failed");
+    client.post(&id, result).await.expect(201);
+    client.post(&id, creating).await.expect(201);
 }
 
 /// The id is a phone number, and its user writes `/new`.
 #[tokio::test]
 async fn a_chat_starts_over_under_the_same_id() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("tel:+49151123");
     client.create(&id).await;
     client.say(&id, "I hate olives", 1).await;
@@ -343,7 +325,7 @@ async fn the_log_does_not_name_an_erased_conversation() {
     let node = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4");
     let node = node.with_env("FASTPACA_LOG", "info,fastpaca=debug").with_env("FASTPACA_ACCESS_LOG", "all");
     let server = node.start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     client.create("jane-roe").await;
     client.say("jane-roe", "hello", 1).await;
     let etag = client.get("jane-roe").await.expect(200).header("etag").to_owned();
@@ -355,8 +337,8 @@ async fn the_log_does_not_name_an_erased_conversation() {
     assert!(before > 0, "{}", server.log_end());
     erase(&client, "jane-roe").await;
     client.get("jane-roe/window").await.fails(404, "not_found");
-    client.post("jane-roe", said(&client, "late")).await.fails(404, "not_found");
-    let mut creating = said(&client, "late");
+    client.post("jane-roe", said("late")).await.fails(404, "not_found");
+    let mut creating = said("late");
     creating["create"] = json!({});
     client.post("jane-roe", creating).await.fails(409, "erased");
     let late = with_header(&client, Method::PUT, "jane-roe", (IF_MATCH, &etag), json!({})).await;
@@ -366,7 +348,7 @@ async fn the_log_does_not_name_an_erased_conversation() {
 
 #[tokio::test]
 async fn a_restore_does_not_go_on_in_another_generation() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("restored");
     let piece = async |after, versions| {
         let action = Action::Restore(Restore { after, versions, ..Restore::default() });

@@ -1,4 +1,4 @@
-//! A test server, and a client for both dialects of the API.
+//! A test server, and a client of its API.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -82,42 +82,22 @@ pub(crate) fn fresh(prefix: &str) -> String {
     format!("{prefix}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// The words of a dialect of the API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Words {
-    pub(crate) resources: &'static str,
-    pub(crate) event: &'static str,
-    pub(crate) events: &'static str,
-    pub(crate) window: &'static str,
-    pub(crate) include: &'static str,
-}
-
-pub(crate) const CONVERSATIONS: Words = Words {
-    resources: "conversations",
-    event: "event",
-    events: "events",
-    window: "window",
-    include: "includeEvents",
-};
-pub(crate) const DIALECTS: [Words; 1] = [CONVERSATIONS];
-
-/// A client of one server that uses one dialect.
+/// A client of one server.
 #[derive(Clone)]
 pub(crate) struct Client {
-    pub(crate) words: Words,
     pub(crate) address: SocketAddr,
     http: support::client::Client,
     pub(crate) key: Option<&'static str>,
 }
 
 impl Client {
-    pub(crate) fn new(words: Words, address: SocketAddr) -> Client {
-        Client { words, address, http: support::client::Client::at(address, PATIENCE), key: None }
+    pub(crate) fn new(address: SocketAddr) -> Client {
+        Client { address, http: support::client::Client::at(address, PATIENCE), key: None }
     }
 
     /// A client of the shared server.
-    pub(crate) fn shared(words: Words) -> Client {
-        Client::new(words, shared())
+    pub(crate) fn shared() -> Client {
+        Client::new(shared())
     }
 
     pub(crate) fn with_key(mut self, key: &'static str) -> Client {
@@ -136,7 +116,7 @@ impl Client {
 
     /// A request to a path below the collection, such as `{id}/tail?limit=1`.
     pub(crate) fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        self.raw(method, &format!("/v1/{}/{path}", self.words.resources))
+        self.raw(method, &format!("/v1/conversations/{path}"))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Response {
@@ -149,7 +129,7 @@ impl Client {
 
     async fn checked(&self, method: Method, path: &str, request: RequestBuilder) -> Response {
         let response = Response::of(request).await;
-        check_response(self, &method, &format!("/v1/{}/{path}", self.words.resources), &response).await;
+        check_response(self, &method, &format!("/v1/conversations/{path}"), &response).await;
         response
     }
 
@@ -164,7 +144,7 @@ impl Client {
 
     /// The path of a conversation's log.
     pub(crate) fn log(&self, id: &str) -> String {
-        format!("{id}/{}", self.words.events)
+        format!("{id}/events")
     }
 
     pub(crate) async fn post(&self, id: &str, body: Value) -> Response {
@@ -174,7 +154,7 @@ impl Client {
     /// Appends a text with this token count.
     pub(crate) async fn say(&self, id: &str, text: &str, tokens: u32) -> Response {
         let event = json!({"role": "user", "content": text, "token_count": tokens});
-        self.post(id, json!({self.words.event: event})).await.expect(201)
+        self.post(id, json!({"event": event})).await.expect(201)
     }
 
     /// Appends several texts as one batch.
@@ -183,12 +163,12 @@ impl Client {
             .into_iter()
             .map(|text| json!({"role": "user", "content": text, "token_count": 1}))
             .collect();
-        self.post(id, json!({self.words.events: events})).await.expect(201)
+        self.post(id, json!({"events": events})).await.expect(201)
     }
 
     /// The entries on a page of the log.
     pub(crate) fn entries<'a>(&self, page: &'a Value) -> &'a Vec<Value> {
-        page[self.words.events].as_array().unwrap_or_else(|| panic!("no {} in {page}", self.words.events))
+        page["events"].as_array().unwrap_or_else(|| panic!("no {} in {page}", "events"))
     }
 
     pub(crate) fn seqs(&self, page: &Value) -> Vec<u64> {

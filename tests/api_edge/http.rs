@@ -9,34 +9,32 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{Client, PATIENCE, TestServer, fresh};
 
 #[tokio::test]
 async fn unknown_paths_and_methods_are_json_errors() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        for path in ["/v1", "/v2/conversations", "/v1/conversations/a/b/c"] {
-            Response::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
-        }
-        for (method, path, allowed) in [
-            (Method::POST, "a".to_owned(), ["GET", "PUT", "DELETE"].as_slice()),
-            (Method::DELETE, client.log("a"), &["GET", "POST"]),
-            (Method::PUT, format!("a/{}", words.window), &["GET", "POST"]),
-            (Method::GET, "a/compact".to_owned(), &["POST"]),
-            (Method::PUT, "a/stream".to_owned(), &["GET"]),
-            (Method::OPTIONS, "a".to_owned(), &["GET"]),
-        ] {
-            let response = Response::of(client.request(method.clone(), &path)).await;
-            response.fails(405, "method_not_allowed");
-            let allow = response.header("allow");
-            assert!(allowed.iter().all(|method| allow.contains(method)), "{method} {path}: Allow: {allow}");
-        }
+    let client = Client::shared();
+    for path in ["/v1", "/v2/conversations", "/v1/conversations/a/b/c"] {
+        Response::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
+    }
+    for (method, path, allowed) in [
+        (Method::POST, "a".to_owned(), ["GET", "PUT", "DELETE"].as_slice()),
+        (Method::DELETE, client.log("a"), &["GET", "POST"]),
+        (Method::PUT, "a/window".to_owned(), &["GET", "POST"]),
+        (Method::GET, "a/compact".to_owned(), &["POST"]),
+        (Method::PUT, "a/stream".to_owned(), &["GET"]),
+        (Method::OPTIONS, "a".to_owned(), &["GET"]),
+    ] {
+        let response = Response::of(client.request(method.clone(), &path)).await;
+        response.fails(405, "method_not_allowed");
+        let allow = response.header("allow");
+        assert!(allowed.iter().all(|method| allow.contains(method)), "{method} {path}: Allow: {allow}");
     }
 }
 
 #[tokio::test]
 async fn a_removed_alias_names_its_replacement() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("alias");
     client.create(&id).await;
     let paths = ["/v1/contexts".to_owned(), format!("/v1/contexts/{id}/tail")];
@@ -52,7 +50,7 @@ async fn a_removed_alias_names_its_replacement() {
 
 #[tokio::test]
 async fn head_is_get_without_a_body() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("head");
     client.create(&id).await;
     let response = Response::of(client.request(Method::HEAD, &id)).await.expect(200);
@@ -61,7 +59,7 @@ async fn head_is_get_without_a_body() {
 
 #[tokio::test]
 async fn media_types_are_negotiated() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("media");
     client.create(&id).await;
     let event = json!({"event": {"role": "user", "content": "a"}}).to_string();
@@ -89,38 +87,35 @@ async fn media_types_are_negotiated() {
 
 #[tokio::test]
 async fn a_matching_etag_saves_the_response_body() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("etags");
-        client.create(&id).await;
-        client.say(&id, "a", 1).await;
-        let paths = [id.clone(), client.log(&id), format!("{id}/tail"), format!("{id}/{}", words.window)];
-        let mut etags = Vec::new();
-        for path in &paths {
-            let first = client.get(path).await.expect(200);
-            let etag = first.header("etag").to_owned();
-            assert!(etag.starts_with("W/\""), "{path}: {etag}");
-            let conditional = || client.request(Method::GET, path).header(IF_NONE_MATCH, &etag);
-            let known = Response::of(conditional()).await.expect(304);
-            assert_eq!((known.header("etag"), known.text.as_str()), (etag.as_str(), ""));
-            let narrower =
-                client.request(Method::GET, &format!("{path}?limit=1")).header(IF_NONE_MATCH, &etag);
-            Response::of(narrower).await.expect(200);
-            etags.push(etag);
-        }
-        let distinct: std::collections::HashSet<_> = etags.iter().collect();
-        assert_eq!(distinct.len(), etags.len());
-        client.say(&id, "b", 1).await;
-        for (path, etag) in paths.iter().zip(&etags) {
-            let stale = client.request(Method::GET, path).header(IF_NONE_MATCH, etag);
-            assert_ne!(Response::of(stale).await.expect(200).header("etag"), etag);
-        }
+    let client = Client::shared();
+    let id = fresh("etags");
+    client.create(&id).await;
+    client.say(&id, "a", 1).await;
+    let paths = [id.clone(), client.log(&id), format!("{id}/tail"), format!("{id}/window")];
+    let mut etags = Vec::new();
+    for path in &paths {
+        let first = client.get(path).await.expect(200);
+        let etag = first.header("etag").to_owned();
+        assert!(etag.starts_with("W/\""), "{path}: {etag}");
+        let conditional = || client.request(Method::GET, path).header(IF_NONE_MATCH, &etag);
+        let known = Response::of(conditional()).await.expect(304);
+        assert_eq!((known.header("etag"), known.text.as_str()), (etag.as_str(), ""));
+        let narrower = client.request(Method::GET, &format!("{path}?limit=1")).header(IF_NONE_MATCH, &etag);
+        Response::of(narrower).await.expect(200);
+        etags.push(etag);
+    }
+    let distinct: std::collections::HashSet<_> = etags.iter().collect();
+    assert_eq!(distinct.len(), etags.len());
+    client.say(&id, "b", 1).await;
+    for (path, etag) in paths.iter().zip(&etags) {
+        let stale = client.request(Method::GET, path).header(IF_NONE_MATCH, etag);
+        assert_ne!(Response::of(stale).await.expect(200).header("etag"), etag);
     }
 }
 
 #[tokio::test]
 async fn writes_can_be_conditional() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("conditional");
     let write = async |method: Method, path: String, condition: (&str, &str), body: serde_json::Value| {
         let request = client.request(method, &path).header(condition.0, condition.1).json(&body);
@@ -174,7 +169,7 @@ async fn writes_can_be_conditional() {
 
 #[tokio::test]
 async fn one_of_several_concurrent_creations_succeeds() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("race");
     let creations = (1..=20).map(|budget| {
         let request = client.request(Method::PUT, &id).header(IF_NONE_MATCH, "*");
@@ -195,7 +190,7 @@ async fn one_of_several_concurrent_creations_succeeds() {
 
 #[tokio::test]
 async fn one_of_several_writes_under_the_same_etag_succeeds() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("tagged");
     client.create(&id).await;
     let metadata = format!("{id}/metadata");
@@ -219,7 +214,7 @@ async fn one_of_several_writes_under_the_same_etag_succeeds() {
 
 #[tokio::test]
 async fn settings_and_deletes_can_require_a_version() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("versioned");
     let settings = |version: u64| json!({"token_budget": 9_000 + version, "if_version": version});
     client.put(&id, settings(0)).await.fails(404, "not_found");
@@ -243,7 +238,7 @@ async fn an_etag_does_not_outlive_the_conversation() {
     let mut etags = Vec::new();
     for text in ["a", "b"] {
         let server = TestServer::start(|_| {});
-        let client = Client::new(CONVERSATIONS, server.address);
+        let client = Client::new(server.address);
         client.create("a").await;
         client.say("a", text, 1).await;
         for (index, path) in
@@ -259,7 +254,7 @@ async fn an_etag_does_not_outlive_the_conversation() {
 
 #[tokio::test]
 async fn large_responses_are_compressed_for_distant_clients() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("compressed");
     client.create(&id).await;
     let get = async |accepted: &str| {
@@ -289,7 +284,7 @@ async fn large_responses_are_compressed_for_distant_clients() {
 
 #[tokio::test]
 async fn no_accepted_coding_causes_a_rejection() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("codings");
     client.create(&id).await;
     let events = vec![user("a"); 1_000];
@@ -305,7 +300,7 @@ async fn no_accepted_coding_causes_a_rejection() {
 
 #[tokio::test]
 async fn requests_have_ids() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let made = client.get("absent").await;
     assert_eq!(made.header("x-request-id").len(), 17);
     let given = client.request(Method::GET, "absent").header("x-request-id", "mine-1");
@@ -316,7 +311,7 @@ async fn requests_have_ids() {
 
 #[tokio::test]
 async fn cleartext_http2_is_served_on_the_same_port() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("h2");
     client.create(&id).await;
     let h2 = support::client::http_client().http2_prior_knowledge().timeout(PATIENCE).build().unwrap();
@@ -336,7 +331,7 @@ async fn cleartext_http2_is_served_on_the_same_port() {
 #[tokio::test]
 async fn connected_clients_get_one_more_response_at_a_shutdown() {
     let mut server = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let mut sockets = Vec::new();
     for number in 0..24 {
         let mut socket = TcpStream::connect(server.address).await.unwrap();

@@ -13,7 +13,7 @@ use support::client::{Response, text_of};
 use support::messages::{ui, user};
 use support::rng::Rng;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 use crate::streams::Socket;
 
 /// A conversation in the format of the OpenAI SDK.
@@ -25,7 +25,7 @@ struct Chat {
 
 impl Chat {
     async fn of(events: Value) -> Chat {
-        let client = Client::shared(CONVERSATIONS);
+        let client = Client::shared();
         let mut chat = Chat { client, id: fresh("same"), history: Vec::new() };
         chat.post("events", json!({"create": {}, "events": events})).await.expect(201);
         chat
@@ -417,7 +417,7 @@ async fn a_stale_page_cannot_approve_a_call_that_has_run_or_was_refused() {
         |approved| json!({"state": "approval-responded", "approval": {"id": "p", "approved": approved}});
     let has_run = json!({"state": "output-available", "output": "paid"});
     for (outcome, status) in [(Some(has_run), 201), (Some(decided(false)), 409), (None, 409)] {
-        let mut chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("same"), history: Vec::new() };
+        let mut chat = Chat { client: Client::shared(), id: fresh("same"), history: Vec::new() };
         let asked = json!({"state": "approval-requested", "approval": {"id": "p"}});
         chat.send(Method::POST, "sync", page_with_call(asked)).await.expect(201);
         if let Some(outcome) = outcome {

@@ -14,7 +14,7 @@ use support::process::{Node, Process, program, server};
 use support::rng::Rng;
 use support::{jwt, small_settings, until};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const KEY: &str = "the-api-key-that-may-do-everything";
 const SECRET: &str = "the-secret-that-signs-share-tokens";
@@ -67,7 +67,7 @@ impl Server {
             .with_env("FASTPACA_API_KEY", KEY)
             .with_env("FASTPACA_KEYS_FILE", keys);
         let process = node.start().unwrap();
-        Server { client: Client::new(CONVERSATIONS, process.address()).with_key(KEY), process, node, dir }
+        Server { client: Client::new(process.address()).with_key(KEY), process, node, dir }
     }
 
     fn run(&self, arguments: &[&str]) -> Vec<u8> {

@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::messages::user;
 
-use crate::harness::{CONVERSATIONS, Client, PATIENCE, fresh, shared};
+use crate::harness::{Client, PATIENCE, fresh, shared};
 
 const QWEN: &str = "qwen3-32b";
 const THOUGHT: &str = "Let me check the shelf once more. ";
@@ -32,7 +32,7 @@ struct Chat {
 
 impl Chat {
     fn new(format: &'static str) -> Chat {
-        Chat { client: Client::shared(CONVERSATIONS), id: fresh("local"), format }
+        Chat { client: Client::shared(), id: fresh("local"), format }
     }
 
     async fn append(&self, events: impl IntoIterator<Item = Value>) {

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::documented;
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
+use crate::harness::{Client, TestServer, fresh};
 
 #[tokio::test]
 async fn everything_but_health_needs_a_key() {
@@ -25,37 +25,35 @@ async fn everything_but_health_needs_a_key() {
         config.api_keys = vec![Secret::new("old"), Secret::new("new")];
         config.metrics_public = false;
     });
-    for words in DIALECTS {
-        let client = Client::new(words, server.address);
-        for path in ["/v1/conversations/a", "/v1/cluster", "/openapi.json", "/metrics", "/nowhere"] {
-            let rejected = Response::of(client.raw(Method::GET, path)).await;
-            rejected.fails(401, "unauthorized");
-            assert_eq!(rejected.header("www-authenticate"), "Bearer");
-        }
-        let wrong = client.clone().with_key("older");
-        wrong.put("a", json!({})).await.fails(401, "unauthorized");
-        for path in ["/health/live", "/health/ready"] {
-            Response::of(client.raw(Method::GET, path)).await.expect(200);
-        }
-        for key in ["old", "new"] {
-            let client = client.clone().with_key(key);
-            client.create(&fresh("keyed")).await;
-            Response::of(client.raw(Method::GET, "/metrics")).await.expect(200);
-        }
+    let client = Client::new(server.address);
+    for path in ["/v1/conversations/a", "/v1/cluster", "/openapi.json", "/metrics", "/nowhere"] {
+        let rejected = Response::of(client.raw(Method::GET, path)).await;
+        rejected.fails(401, "unauthorized");
+        assert_eq!(rejected.header("www-authenticate"), "Bearer");
+    }
+    let wrong = client.clone().with_key("older");
+    wrong.put("a", json!({})).await.fails(401, "unauthorized");
+    for path in ["/health/live", "/health/ready"] {
+        Response::of(client.raw(Method::GET, path)).await.expect(200);
+    }
+    for key in ["old", "new"] {
+        let client = client.clone().with_key(key);
+        client.create(&fresh("keyed")).await;
+        Response::of(client.raw(Method::GET, "/metrics")).await.expect(200);
     }
 }
 
 #[tokio::test]
 async fn metrics_are_public_by_default() {
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     Response::of(client.raw(Method::GET, "/metrics")).await.expect(200);
 }
 
 #[tokio::test]
 async fn health_and_the_cluster_are_described() {
     let server = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let get = async |path: &str| Response::of(client.raw(Method::GET, path)).await;
     assert_eq!(get("/health/live").await.expect(200).json, json!({"status": "ok"}));
     assert_eq!(get("/health/ready").await.expect(200).json, json!({"status": "ok"}));
@@ -79,7 +77,7 @@ async fn health_and_the_cluster_are_described() {
 #[tokio::test]
 async fn a_node_alone_is_drained_by_rejecting_writes() {
     let server = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let get = async |path: &str| Response::of(client.raw(Method::GET, path)).await;
     let post = async |path: &str| Response::of(client.raw(Method::POST, path)).await;
     client.create("a").await;
@@ -101,7 +99,7 @@ async fn a_node_alone_is_drained_by_rejecting_writes() {
 
 #[tokio::test]
 async fn changes_of_the_cluster_are_rejected_with_reasons() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let ask = async |method: Method, path: &str| Response::of(client.raw(method, path)).await;
     let last = ask(Method::DELETE, "/v1/cluster/nodes/test").await.fails(409, "conflict");
     assert!(last.contains("last active node"), "{last}");
@@ -133,7 +131,7 @@ async fn changes_of_the_cluster_are_rejected_with_reasons() {
 #[tokio::test]
 async fn digests_tell_states_apart() {
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     Response::of(client.raw(Method::GET, "/internal/digests")).await.fails(401, "unauthorized");
     let client = client.with_key("k");
     let digests = async || {
@@ -162,7 +160,7 @@ async fn digests_tell_states_apart() {
 #[tokio::test]
 async fn metrics_count_what_was_done() {
     let server = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     client.say_all("a", (0..3).map(|n| n.to_string())).await;
     client.get("a/window").await.expect(200);
@@ -212,7 +210,7 @@ async fn the_rate_is_limited() {
         config.rate_limit_per_second = 1;
         config.rate_limit_burst = 5;
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let mut limited = 0;
     let began = std::time::Instant::now();
     for _ in 0..20 {
@@ -235,7 +233,7 @@ async fn the_rate_is_limited() {
 /// Calls every operation of the document, and every path with the methods that it does not list.
 #[tokio::test]
 async fn the_document_and_the_routes_agree() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let document = Response::of(client.raw(Method::GET, "/openapi.json")).await.expect(200).json;
     assert!(document["openapi"].as_str().unwrap().starts_with("3."));
     let methods = [Method::GET, Method::PUT, Method::POST, Method::PATCH, Method::DELETE];
@@ -264,26 +262,23 @@ async fn the_document_and_the_routes_agree() {
 /// Responses have only fields that their schema names, and all that it requires.
 #[tokio::test]
 async fn responses_have_the_documented_shape() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let document = Response::of(client.raw(Method::GET, "/openapi.json")).await.expect(200).json;
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("shaped");
-        client.create(&id).await;
-        client.say(&id, "a", 1).await;
-        let one = format!("/v1/{}/{{id}}", words.resources);
-        for path in ["", "/tail", &format!("/{}", words.events), &format!("/{}", words.window)] {
-            let schema = &document["paths"][format!("{one}{path}")]["get"]["responses"]["200"];
-            let schema = schema["content"]["application/json"]["schema"]["$ref"].as_str().unwrap();
-            let response = client.get(&format!("{id}{path}")).await.expect(200).json;
-            check_shape(&document, schema, &response);
-        }
-        let event = client.get(&format!("{}/1", client.log(&id))).await.expect(200).json;
-        check_shape(&document, "#/components/schemas/Message", &event);
-        let listing =
-            Response::of(client.raw(Method::GET, &format!("/v1/{}?limit=3", words.resources))).await.json;
-        check_shape(&document, "#/components/schemas/ConversationList", &listing);
+    let client = Client::shared();
+    let id = fresh("shaped");
+    client.create(&id).await;
+    client.say(&id, "a", 1).await;
+    let one = "/v1/conversations/{id}";
+    for path in ["", "/tail", "/events", "/window"] {
+        let schema = &document["paths"][format!("{one}{path}")]["get"]["responses"]["200"];
+        let schema = schema["content"]["application/json"]["schema"]["$ref"].as_str().unwrap();
+        let response = client.get(&format!("{id}{path}")).await.expect(200).json;
+        check_shape(&document, schema, &response);
     }
+    let event = client.get(&format!("{}/1", client.log(&id))).await.expect(200).json;
+    check_shape(&document, "#/components/schemas/Message", &event);
+    let listing = Response::of(client.raw(Method::GET, "/v1/conversations?limit=3")).await.json;
+    check_shape(&document, "#/components/schemas/ConversationList", &listing);
     let cluster = Response::of(client.raw(Method::GET, "/v1/cluster")).await.expect(200).json;
     check_shape(&document, "#/components/schemas/Cluster", &cluster);
     let error = client.get("absent").await.json;

@@ -10,7 +10,7 @@ use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use crate::browser::Browser;
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh, shared};
+use crate::harness::{Client, TestServer, fresh, shared};
 
 const FOREIGN: &str = "https://elsewhere.example";
 
@@ -27,7 +27,7 @@ async fn websocket(client: &Client, path: &str, origin: &str) -> u16 {
 
 #[tokio::test]
 async fn foreign_pages_are_rejected() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("foreign");
     client.create(&id).await;
     let one = format!("/v1/conversations/{id}");
@@ -52,7 +52,7 @@ async fn foreign_pages_are_rejected() {
 
 #[tokio::test]
 async fn own_pages_and_requests_with_a_key_are_served() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("own");
     client.create(&id).await;
     let own = format!("http://{}", client.address);
@@ -67,7 +67,7 @@ async fn own_pages_and_requests_with_a_key_are_served() {
     Response::of(behind_a_proxy).await.expect(201);
 
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     Response::of(append(&client, FOREIGN)).await.fails(401, "unauthorized");
     let client = client.with_key("k");
     client.create(&id).await;
@@ -80,7 +80,7 @@ async fn named_origins_get_cors_headers() {
         config.cors_origins = vec![FOREIGN.into()];
         config.api_keys = vec![Secret::new("k")];
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let preflight = |origin: &str| {
         let request = client.request(Method::OPTIONS, "a").header("origin", origin);
         let request = request.header("access-control-request-method", "PUT");
@@ -109,7 +109,7 @@ async fn a_browser_enforces_the_allowed_origins() {
         move |config| config.cors_origins = vec![own]
     });
     let closed = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, closed.address);
+    let client = Client::new(closed.address);
     client.create("a").await;
     page.go(&format!("{own}/health/live")).await;
     page.until("document.body?.innerText.includes('ok')").await;

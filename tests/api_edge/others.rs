@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use support::messages::{calling, said, tool_call, tool_result, user};
 use support::until;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 /// The chats of one user, and the one that searches them.
 struct User {
@@ -20,8 +20,7 @@ struct User {
 
 impl User {
     async fn new() -> User {
-        let user =
-            User { client: Client::shared(CONVERSATIONS), name: fresh("user"), calling: fresh("calling") };
+        let user = User { client: Client::shared(), name: fresh("user"), calling: fresh("calling") };
         user.client.put(&user.calling, json!({"metadata": {"user": user.name}})).await.expect(201);
         user
     }

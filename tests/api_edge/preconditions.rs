@@ -10,13 +10,13 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Response, message};
 
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{Client, TestServer, fresh};
 
 static NOT_FINAL: LazyLock<TestServer> =
     LazyLock::new(|| TestServer::start(|config| config.peer_protocols = Some((PROTOCOLS.0, PROTOCOLS.0))));
 
 fn clients() -> [Client; 2] {
-    [Client::shared(CONVERSATIONS), Client::new(CONVERSATIONS, NOT_FINAL.address)]
+    [Client::shared(), Client::new(NOT_FINAL.address)]
 }
 
 /// A valid request to every route of a conversation, with its query and its body. `W` stands for a writer.
@@ -283,7 +283,7 @@ async fn a_fork_checks_its_source() {
 
 #[tokio::test]
 async fn a_long_poll_ends_with_erased_and_a_stream_with_its_frame() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let chat = Cleared::at(&client).await;
     let since = format!("since={}", chat.new);
     let stream = client.request(Method::GET, &format!("{}/stream?{since}", chat.id));

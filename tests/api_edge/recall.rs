@@ -5,7 +5,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 fn round(id: &str, tool: &str, input: &str, output: &str) -> [Value; 2] {
     let call = json!({"type": "tool_use", "id": id, "name": tool, "input": {"query": input}});
@@ -24,7 +24,7 @@ fn number_after(text: &str, words: &str) -> Option<u64> {
 
 #[tokio::test]
 async fn a_model_follows_the_placeholder_to_what_was_cleared() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("recall");
     let output = |n| format!("{0}/srv/größe/report-{n}.csv {0}", "wörd ".repeat(300));
     let rounds = (0..30).flat_map(|n| round(&format!("c{n}"), "list", "files", &output(n)));
@@ -64,7 +64,7 @@ async fn a_model_follows_the_placeholder_to_what_was_cleared() {
 /// Release 0.3.0 imported pasted texts as such files.
 #[tokio::test]
 async fn an_attached_text_file_can_be_recalled() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let file = "Rent is due on Friday. Really??? ".repeat(50) + "!";
     let data = STANDARD.encode(&file);
     // Google's Python SDK uses the alphabet for URLs.
@@ -87,7 +87,7 @@ async fn an_attached_text_file_can_be_recalled() {
 
 #[tokio::test]
 async fn a_hit_has_the_date_of_its_message() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("recall");
     let event =
         json!({"role": "user", "content": "My knee hurts today.", "created_at": "2025-03-04T19:00:00Z"});
@@ -100,7 +100,7 @@ async fn a_hit_has_the_date_of_its_message() {
 
 #[tokio::test]
 async fn only_what_a_request_could_send_is_recalled() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("recall");
     let hidden = json!([{"type": "reasoning", "text": "otter"}, {"type": "data-note", "data": "otter"}]);
     let otter = json!({"role": "user", "content": "An otter."});

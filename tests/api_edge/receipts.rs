@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::messages::user;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const CLAUDE: &str = "claude-opus-5-5";
 
@@ -29,7 +29,7 @@ fn has(window: &Value, text: &str) -> bool {
 
 #[tokio::test]
 async fn reasoning_stays_while_instructions_and_tools_do_and_in_a_fork() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, vec![user("Hello")]).await;
     let tool = json!({"name": "read", "input_schema": {"type": "object"}});
     let call = json!({"model": CLAUDE, "instructions": "Be brief.", "tools": [tool]});
@@ -56,7 +56,7 @@ async fn reasoning_stays_while_instructions_and_tools_do_and_in_a_fork() {
 
 #[tokio::test]
 async fn a_reply_without_a_receipt_keeps_the_reasoning_that_it_wrote_after_a_cut() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let turn = [user(&"Why? ".repeat(200)), json!({"role": "assistant", "content": "Because."})];
     let id = begun(&client, turn.into_iter().cycle().take(41).collect()).await;
     let mut reply = thinking("AFTER", &Value::Null);
@@ -73,7 +73,7 @@ async fn a_reply_without_a_receipt_keeps_the_reasoning_that_it_wrote_after_a_cut
 
 #[tokio::test]
 async fn a_framework_names_its_model_and_its_preamble() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, vec![user("Hello")]).await;
     let read = async |preamble: &str| {
         client.get(&format!("{id}/window?model={CLAUDE}&preamble_id={preamble}")).await.expect(200).json
@@ -86,7 +86,7 @@ async fn a_framework_names_its_model_and_its_preamble() {
 
 #[tokio::test]
 async fn a_streamed_reply_gets_the_receipt_of_its_last_attempt_and_readers_do_not() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, vec![user("Hello")]).await;
     let reply = format!("{id}/replies/r");
     let writer = client.put(&reply, json!({"format": "text"})).await.expect(201).json["writer"].take();
@@ -105,7 +105,7 @@ async fn a_streamed_reply_gets_the_receipt_of_its_last_attempt_and_readers_do_no
 
 #[tokio::test]
 async fn a_receipt_does_not_make_a_message_another_one() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, vec![user("Hello")]).await;
     let reply = json!({"id": "m1", "role": "assistant", "parts": [{"type": "text", "text": "Hi"}]});
     for mut body in
@@ -119,7 +119,7 @@ async fn a_receipt_does_not_make_a_message_another_one() {
 
 #[tokio::test]
 async fn a_request_fits_the_named_model_and_keeps_its_cut() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let text = "The quarterly report shows that revenue grew while costs fell. ".repeat(10);
     let turn = || [user(&text), json!({"role": "assistant", "content": text})];
     let id = begun(&client, (0..150).flat_map(|_| turn()).chain([user("Go on.")]).collect()).await;
@@ -142,7 +142,7 @@ async fn a_request_fits_the_named_model_and_keeps_its_cut() {
 
 #[tokio::test]
 async fn a_reported_overflow_makes_the_next_request_fit_under_any_policy() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     for policy in ["auto", "last_n"] {
         let turn =
             ["user", "assistant"].map(|role| json!({"role": role, "content": "Hi", "token_count": 200}));
@@ -168,7 +168,7 @@ async fn a_reported_overflow_makes_the_next_request_fit_under_any_policy() {
 
 #[tokio::test]
 async fn an_alias_gets_the_rules_of_its_family_or_of_the_model_that_has_replied() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = begun(&client, vec![user("Hello")]).await;
     let unknown = fit(&client, &id, &json!({"model": "smart"})).await;
     assert_eq!((&unknown["roles"], &unknown["binds_reasoning"]), (&json!("joined"), &Value::Null));
@@ -190,7 +190,7 @@ async fn an_alias_gets_the_rules_of_its_family_or_of_the_model_that_has_replied(
 
 #[tokio::test]
 async fn the_model_reads_an_edited_reply_and_not_openais_copy() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let reply = |text: &str| {
         let part = json!({"type": "text", "text": text, "providerMetadata": {"openai": {"itemId": "msg_1"}}});
         json!({"id": "a1", "role": "assistant", "parts": [part]})
@@ -205,7 +205,7 @@ async fn the_model_reads_an_edited_reply_and_not_openais_copy() {
 
 #[tokio::test]
 async fn an_overflow_report_names_the_message_that_cannot_be_made_smaller() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let pinned = json!({"role": "user", "content": "Rules", "token_count": 5_000, "metadata": {"window": {"pinned": true}}});
     let id = begun(&client, vec![pinned]).await;
     let report = json!({"receipt": fit(&client, &id, &json!({"context_tokens": 16_000})).await["receipt"]});

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 mod leases;
 
@@ -18,7 +18,7 @@ struct Chat {
 
 impl Chat {
     async fn new(query: &'static str, events: Value) -> Chat {
-        let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("recovery"), query };
+        let chat = Chat { client: Client::shared(), id: fresh("recovery"), query };
         let create = json!({"policy": "auto", "token_budget": 100_000});
         chat.client.post(&chat.id, json!({"create": create, "events": events})).await.expect(201);
         chat
@@ -135,7 +135,7 @@ async fn a_step_lasts_up_to_its_reply_and_for_its_model() {
         assert!(turn < 2 || messages(&window) == messages(&last), "the prefix stays");
         last = window;
     }
-    let fork = Chat { client: Client::shared(CONVERSATIONS), id: fresh("recovery"), query: CLAUDE };
+    let fork = Chat { client: Client::shared(), id: fresh("recovery"), query: CLAUDE };
     fork.client.put(&fork.id, json!({"fork_of": {"id": chat.id, "at_seq": 7}})).await.expect(201);
     assert_eq!(fork.read().await["fallback"], "files");
     let other = Chat { query: "format=anthropic&model=claude-sonnet-4-5", ..fork };

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::rng::Rng;
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{Client, fresh};
 use crate::streams::Socket;
 
 const SECRET: &str = "X1234567";
@@ -20,7 +20,7 @@ async fn redact(client: &Client, path: &str) -> Value {
 
 /// The messages of the next request, each as its role and its text.
 async fn request(client: &Client, id: &str) -> Vec<(String, String)> {
-    let path = format!("{id}/{}?format=openai-chat", client.words.window);
+    let path = format!("{id}/window?format=openai-chat");
     let response = client.get(&path).await.expect(200).json;
     let messages = response["request"]["messages"].as_array().expect("messages").iter();
     let text = |json: &Value| json.as_str().unwrap_or_default().to_owned();
@@ -29,86 +29,78 @@ async fn request(client: &Client, id: &str) -> Vec<(String, String)> {
 
 #[tokio::test]
 async fn a_redacted_message_loses_its_content_and_keeps_its_position() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("words");
-        client.create(&id).await;
-        let look = json!({"name": "look", "arguments": format!("{{\"number\":\"{SECRET}\"}}")});
-        let append = json!({
-            words.events: [
-                {"role": "user", "content": format!("My passport is {SECRET}."), "metadata": {"of": SECRET}},
-                {"role": "assistant", "content": null,
-                    "tool_calls": [{"id": "c", "type": "function", "function": look}]},
-                {"role": "tool", "tool_call_id": "c", "content": format!("{SECRET} is valid")},
-                {"role": "assistant", "content": "Thank you."},
-            ],
-            "idempotency_key": "k",
-        });
-        let first = client.post(&id, append.clone()).await.expect(201).json;
-        let log = client.log(&id);
+    let client = Client::shared();
+    let id = fresh("words");
+    client.create(&id).await;
+    let look = json!({"name": "look", "arguments": format!("{{\"number\":\"{SECRET}\"}}")});
+    let append = json!({
+        "events": [
+            {"role": "user", "content": format!("My passport is {SECRET}."), "metadata": {"of": SECRET}},
+            {"role": "assistant", "content": null,
+                "tool_calls": [{"id": "c", "type": "function", "function": look}]},
+            {"role": "tool", "tool_call_id": "c", "content": format!("{SECRET} is valid")},
+            {"role": "assistant", "content": "Thank you."},
+        ],
+        "idempotency_key": "k",
+    });
+    let first = client.post(&id, append.clone()).await.expect(201).json;
+    let log = client.log(&id);
 
-        assert_eq!(redact(&client, &format!("{log}/3")).await["version"], 5);
-        let turn = |texts: &[(&str, &str)]| -> Vec<(String, String)> {
-            texts.iter().map(|(role, text)| (role.to_string(), text.to_string())).collect()
-        };
-        let user_message = format!("My passport is {SECRET}.");
-        let with_result = [
-            ("user", user_message.as_str()),
-            ("assistant", ""),
-            ("tool", "erased"),
-            ("assistant", "Thank you."),
-        ];
-        assert_eq!(request(&client, &id).await, turn(&with_result));
-        // A call takes its results with it.
-        redact(&client, &format!("{log}/2")).await;
-        assert_eq!(request(&client, &id).await, turn(&[with_result[0], with_result[3]]));
+    assert_eq!(redact(&client, &format!("{log}/3")).await["version"], 5);
+    let turn = |texts: &[(&str, &str)]| -> Vec<(String, String)> {
+        texts.iter().map(|(role, text)| (role.to_string(), text.to_string())).collect()
+    };
+    let user_message = format!("My passport is {SECRET}.");
+    let with_result =
+        [("user", user_message.as_str()), ("assistant", ""), ("tool", "erased"), ("assistant", "Thank you.")];
+    assert_eq!(request(&client, &id).await, turn(&with_result));
+    // A call takes its results with it.
+    redact(&client, &format!("{log}/2")).await;
+    assert_eq!(request(&client, &id).await, turn(&[with_result[0], with_result[3]]));
 
-        let range = json!({"from_seq": 1, "to_seq": 3, "replacement": [{"role": "user", "content": "Hi."}]});
-        client.send(Method::POST, &format!("{id}/compact"), range).await.expect(200);
-        let redacted = redact(&client, &format!("{log}/1")).await;
-        assert_eq!(redacted["ended_summaries"], json!([{"from_seq": 1, "to_seq": 3}]));
+    let range = json!({"from_seq": 1, "to_seq": 3, "replacement": [{"role": "user", "content": "Hi."}]});
+    client.send(Method::POST, &format!("{id}/compact"), range).await.expect(200);
+    let redacted = redact(&client, &format!("{log}/1")).await;
+    assert_eq!(redacted["ended_summaries"], json!([{"from_seq": 1, "to_seq": 3}]));
 
-        let window = format!("{id}/{}", words.window);
-        let older = format!("{window}?at_version=4");
-        for path in [&log, &format!("{log}/1"), &format!("{id}/tail"), &window, &older] {
-            assert!(!client.get(path).await.expect(200).text.contains(SECRET), "{path}");
-        }
-        let page = client.get(&log).await.expect(200).json;
-        let redacted: Vec<&Value> = client.entries(&page).iter().map(|event| &event["erased"]).collect();
-        assert_eq!(redacted, [&json!(true), &json!(true), &json!(true), &Value::Null]);
+    let window = format!("{id}/window");
+    let older = format!("{window}?at_version=4");
+    for path in [&log, &format!("{log}/1"), &format!("{id}/tail"), &window, &older] {
+        assert!(!client.get(path).await.expect(200).text.contains(SECRET), "{path}");
+    }
+    let page = client.get(&log).await.expect(200).json;
+    let redacted: Vec<&Value> = client.entries(&page).iter().map(|event| &event["erased"]).collect();
+    assert_eq!(redacted, [&json!(true), &json!(true), &json!(true), &Value::Null]);
 
-        // The same request again gets its first response.
-        let mut again = client.post(&id, append).await.expect(200).json;
-        assert_eq!(again["deduped"].take(), true);
-        for field in ["first_seq", "last_seq", "version", "token_estimates"] {
-            assert_eq!(again[field], first[field]);
-        }
+    // The same request again gets its first response.
+    let mut again = client.post(&id, append).await.expect(200).json;
+    assert_eq!(again["deduped"].take(), true);
+    for field in ["first_seq", "last_seq", "version", "token_estimates"] {
+        assert_eq!(again[field], first[field]);
     }
 }
 
 #[tokio::test]
 async fn a_message_with_an_id_is_redacted_and_found_by_it() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("words");
-        client.create(&id).await;
-        let message = |text: &str| {
-            let message = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": text}]});
-            json!({words.event: message, "format": "ai-sdk"})
-        };
-        client.post(&id, message(SECRET)).await.expect(201);
-        let one = format!("{}/m1", client.log(&id));
-        redact(&client, &one).await;
-        let found = client.get(&format!("{one}?format=ai-sdk")).await.expect(200).json;
-        let left = json!({"role": "user", "parts": [{"type": "data-erased"}], "id": "m1"});
-        assert_eq!((&found["message"], &found["erased"]), (&left, &json!(true)));
-        assert_eq!(client.post(&id, message(SECRET)).await.expect(200).json["seq"], 1);
-    }
+    let client = Client::shared();
+    let id = fresh("words");
+    client.create(&id).await;
+    let message = |text: &str| {
+        let message = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": text}]});
+        json!({"event": message, "format": "ai-sdk"})
+    };
+    client.post(&id, message(SECRET)).await.expect(201);
+    let one = format!("{}/m1", client.log(&id));
+    redact(&client, &one).await;
+    let found = client.get(&format!("{one}?format=ai-sdk")).await.expect(200).json;
+    let left = json!({"role": "user", "parts": [{"type": "data-erased"}], "id": "m1"});
+    assert_eq!((&found["message"], &found["erased"]), (&left, &json!(true)));
+    assert_eq!(client.post(&id, message(SECRET)).await.expect(200).json["seq"], 1);
 }
 
 #[tokio::test]
 async fn redacting_a_message_that_does_not_exist_is_rejected() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("words");
     client.create(&id).await;
     client.say(&id, "one", 1).await;
@@ -123,7 +115,7 @@ async fn redacting_a_message_that_does_not_exist_is_rejected() {
 
 #[tokio::test]
 async fn followers_learn_what_was_redacted() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("words");
     client.create(&id).await;
     client.say(&id, SECRET, 1).await;
@@ -271,7 +263,7 @@ async fn no_text_of_an_id_remains_however_it_was_stored() {
     let given = std::env::var("FASTPACA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     let mut kinds = BTreeSet::new();
     for seed in given.map_or(0..40, |seed| seed..seed + 1) {
-        let client = Client::shared(CONVERSATIONS);
+        let client = Client::shared();
         let mut walk = Walk { client, id: fresh("walk"), rng: Rng::new(seed), texts: 0 };
         walk.client.create(&walk.id).await;
         for _ in 0..16 {
@@ -296,7 +288,7 @@ async fn no_text_of_an_id_remains_however_it_was_stored() {
 
 #[tokio::test]
 async fn a_redaction_by_id_searches_further_back_than_a_read() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("long");
     client.create(&id).await;
     let message = json!({"id": "m1", "role": "user", "content": SECRET});
@@ -311,7 +303,7 @@ async fn a_redaction_by_id_searches_further_back_than_a_read() {
 
 #[tokio::test]
 async fn a_redaction_by_id_withdraws_that_message_from_the_queue_but_no_other() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("queued");
     client.create(&id).await;
     let message =
@@ -335,7 +327,7 @@ async fn a_redaction_by_id_withdraws_that_message_from_the_queue_but_no_other() 
 
 #[tokio::test]
 async fn a_fork_cannot_edit_what_was_redacted_in_its_source() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let (source, fork) = (fresh("source"), fresh("fork"));
     client.create(&source).await;
     for text in [SECRET, "Hello."] {
@@ -380,7 +372,7 @@ fn ranges(list: &Value) -> Vec<(u64, u64)> {
 
 #[tokio::test]
 async fn a_redaction_ends_the_summaries_that_may_repeat_the_message() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = chat_with_secret(&client).await;
     summarise(&client, &id, (1, 2), "They met.").await;
     summarise(&client, &id, (4, 4), &format!("The task was {SECRET}.")).await;
@@ -412,7 +404,7 @@ async fn a_redaction_ends_the_summaries_that_may_repeat_the_message() {
 
 #[tokio::test]
 async fn a_redaction_reaches_the_recall_results_that_quote_the_message() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = chat_with_secret(&client).await;
     let recall =
         async |query: &str| client.get(&format!("{id}/recall?{query}")).await.expect(200).json["text"].take();

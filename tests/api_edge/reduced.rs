@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::messages::user;
 
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{Client, TestServer, fresh};
 
 pub(crate) const FORMATS: [&str; 6] =
     ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
@@ -58,7 +58,7 @@ fn rounds_with(input: &Value, log: &str) -> [Value; 7] {
 
 #[tokio::test]
 async fn an_oversized_result_is_shortened_in_every_format_and_the_task_stays() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let log = format!("build started\n{}error: no linker", "module compiled\n".repeat(4_000));
     for round in rounds(&log) {
         let id = fresh("oversized");
@@ -85,7 +85,7 @@ async fn an_oversized_result_is_shortened_in_every_format_and_the_task_stays() {
 
 #[tokio::test]
 async fn oversized_arguments_are_shortened_in_every_format_and_stay_an_object() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let input = json!({"path": "build.log", "text": format!("first line\n{}last line", "a \"line\"\n".repeat(9_000))});
     let result = "written ".repeat(2_500);
     for round in rounds_with(&input, &result).into_iter().take(6) {
@@ -113,7 +113,7 @@ async fn oversized_arguments_are_shortened_in_every_format_and_stay_an_object() 
 
 #[tokio::test]
 async fn a_policy_may_reject_oversized_results() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("rejected");
     client.put(&id, json!({"policy": {"config": {"oversized_results": "reject"}}})).await.expect(201);
     client.say(&id, "Why?", 3).await;
@@ -147,7 +147,7 @@ fn placeholders(window: &Value) -> usize {
 #[tokio::test]
 async fn the_oldest_photos_become_placeholders() {
     let (server, photo) = server_and_photo();
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let id = fresh("photos");
     client.put(&id, json!({"token_budget": 100_000})).await.expect(201);
     for _ in 0..8 {
@@ -166,7 +166,7 @@ async fn the_oldest_photos_become_placeholders() {
 #[tokio::test]
 async fn with_cut_to_photos_go_in_batches() {
     let (server, photo) = server_and_photo();
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let id = fresh("batches");
     client
         .put(&id, json!({"token_budget": 100_000, "policy": {"config": {"cut_to": 0.6}}}))
@@ -185,7 +185,7 @@ async fn with_cut_to_photos_go_in_batches() {
 
 #[tokio::test]
 async fn an_old_request_stays_the_same_when_cut_to_changes() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("old-request");
     let settings = |cut_to: f64| json!({"token_budget": 1_000_000, "policy": {"config": {"cut_to": cut_to}}});
     client.put(&id, settings(0.5)).await.expect(201);
@@ -202,7 +202,7 @@ async fn an_old_request_stays_the_same_when_cut_to_changes() {
 
 #[tokio::test]
 async fn a_request_may_name_its_estimator() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("estimator");
     let message = user("twelve chars");
     let append =

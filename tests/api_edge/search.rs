@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::messages::tool_call;
 
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{Client, TestServer, fresh};
 
 /// A user, whose chats have IDs that begin with the user's name.
 struct User {
@@ -56,7 +56,7 @@ impl User {
 
 #[tokio::test]
 async fn words_are_found_in_any_script_and_case() {
-    let user = User::of(Client::shared(CONVERSATIONS));
+    let user = User::of(Client::shared());
     let long = format!("{} Nadel {}", "ß😀".repeat(300), "İ".repeat(300));
     let texts =
         ["東京タワーへ行きたい ＡＢＣ", "Die STRASSE ist größer", "İSTANBUL ve ışık", "a \"b\"\nc\\d", &long];
@@ -98,7 +98,7 @@ async fn words_are_found_in_any_script_and_case() {
 
 #[tokio::test]
 async fn terms_may_be_anywhere_in_the_transcript_and_the_title() {
-    let user = User::of(Client::shared(CONVERSATIONS));
+    let user = User::of(Client::shared());
     let id = user.chat("a", json!({"title": "Lisbon"}), &["tram", "ferry", "secret", "edited"]).await;
     user.chat("b", json!({}), &["tram and ferry", "tram"]).await;
     let call = tool_call("c", "f", "\"timetable\"");
@@ -138,7 +138,7 @@ async fn terms_may_be_anywhere_in_the_transcript_and_the_title() {
 
 #[tokio::test]
 async fn a_search_of_all_versions_finds_each_message_once() {
-    let user = User::of(Client::shared(CONVERSATIONS));
+    let user = User::of(Client::shared());
     let id = user.chat("a", json!({}), &["day removed", "day one", "day tram"]).await;
     let change = async |route: &str, body| {
         let response = user.client.send(Method::POST, &format!("{id}/{route}"), body).await;
@@ -164,7 +164,7 @@ async fn a_search_of_all_versions_finds_each_message_once() {
 
 #[tokio::test]
 async fn a_cursor_stops_inside_a_long_conversation() {
-    let user = User::of(Client::shared(CONVERSATIONS));
+    let user = User::of(Client::shared());
     user.chat("older", json!({}), &["first last"]).await;
     let id = user.chat("long", json!({}), &["first"]).await;
     for _ in 0..17 {
@@ -198,7 +198,7 @@ async fn a_cursor_stops_inside_a_long_conversation() {
 async fn filters_match_tags_and_missing_keys_with_and_without_an_index() {
     let indexed =
         TestServer::start(|config| config.indexed_metadata = vec!["tags".into(), "archived".into()]);
-    for client in [Client::shared(CONVERSATIONS), Client::new(CONVERSATIONS, indexed.address)] {
+    for client in [Client::shared(), Client::new(indexed.address)] {
         let user = User::of(client);
         let a = user.chat("a", json!({"tags": ["gone", "red"]}), &["tram"]).await;
         user.chat("b", json!({"tags": ["red", "red", 7], "archived": true}), &["tram"]).await;

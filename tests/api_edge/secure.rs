@@ -16,7 +16,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::harness::{CONVERSATIONS, Client, PATIENCE};
+use crate::harness::{Client, PATIENCE};
 
 /// Connects as a client that trusts `pem` and offers one protocol.
 async fn connect(address: SocketAddr, pem: &str, protocol: &[u8]) -> std::io::Result<TlsStream<TcpStream>> {
@@ -69,7 +69,7 @@ async fn https_is_served_with_both_versions_of_http() {
 
 #[tokio::test]
 async fn the_path_for_nodes_only_accepts_upgrades_and_is_undocumented() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     Response::of(client.raw(Method::GET, PEER_PATH)).await.fails(400, "invalid_request");
     let document = Response::of(client.raw(Method::GET, "/openapi.json")).await.expect(200);
     assert!(!document.text.contains(PEER_PATH));

@@ -6,7 +6,7 @@ use support::messages::user;
 
 use crate::browser::Browser;
 use crate::console::{PNG, fits_a_phone};
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const ALLERGY: &str = "I am allergic to latex.";
 
@@ -17,7 +17,7 @@ struct Chat {
 
 impl Chat {
     async fn new(policy: Value, events: Vec<Value>) -> Chat {
-        let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("sent") };
+        let chat = Chat { client: Client::shared(), id: fresh("sent") };
         chat.client.post(&chat.id, json!({"create": {"policy": policy}, "events": events})).await.expect(201);
         chat
     }

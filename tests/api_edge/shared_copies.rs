@@ -4,11 +4,11 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::text_of;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 #[tokio::test]
 async fn the_copy_has_only_what_the_link_shows() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let owner = fresh("owner");
     let thinking = json!({"type": "thinking", "thinking": "thought", "signature": "s"});
     let events = json!([

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::messages::{said, user};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const EXCEL: &str = "application/vnd.ms-excel";
 const FOR_RESPONSES: &str = "format=openai-responses&model=gpt-5.5";
@@ -23,7 +23,7 @@ fn input_file(media_type: &str, rows: usize) -> Value {
 }
 
 async fn window(events: &[Value], query: &str) -> Response {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("csv"));
+    let (client, id) = (Client::shared(), fresh("csv"));
     let create = json!({"policy": "auto", "token_budget": 20_000});
     client.post(&id, json!({"create": create, "events": events})).await.expect(201);
     client.get(&format!("{id}/window?explain=true&{query}")).await
@@ -52,7 +52,7 @@ async fn only_the_rows_that_the_provider_reads_must_fit() {
 
 #[tokio::test]
 async fn the_first_read_reaches_back_past_many_large_files() {
-    let (client, id) = (Client::shared(CONVERSATIONS), fresh("csv"));
+    let (client, id) = (Client::shared(), fresh("csv"));
     let create =
         json!({"policy": {"strategy": "last_n", "config": {"limit": 1_000}}, "token_budget": 100_000});
     let mut events = vec![user("More."); 70];

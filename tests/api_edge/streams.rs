@@ -18,14 +18,14 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
 use crate::browser::Browser;
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{Client, PATIENCE, TestServer, fresh};
 
 /// A websocket that returns the frames of a stream.
 pub(crate) struct Socket(pub(crate) WebSocketStream<MaybeTlsStream<TcpStream>>);
 
 impl Socket {
     pub(crate) async fn open(client: &Client, id: &str, query: &str) -> Socket {
-        let url = format!("ws://{}/v1/{}/{id}/stream{query}", client.address, client.words.resources);
+        let url = format!("ws://{}/v1/conversations/{id}/stream{query}", client.address);
         Socket(timeout(PATIENCE, connect_async(url)).await.unwrap().unwrap().0)
     }
 
@@ -47,10 +47,10 @@ impl Socket {
     }
 
     /// The next frame that does not report the size of the window.
-    async fn next_change(&mut self, words: crate::harness::Words) -> Value {
+    async fn next_change(&mut self) -> Value {
         loop {
             let frame = self.next().await.expect("a frame");
-            if frame["type"] != words.window {
+            if frame["type"] != "window" {
                 return frame;
             }
         }
@@ -101,45 +101,43 @@ impl Events {
 
 #[tokio::test]
 async fn replay_then_live_without_a_seam() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("stream");
-        client.create(&id).await;
-        client.say_all(&id, (1..=300).map(|n| n.to_string())).await;
-        let writer = tokio::spawn({
-            let client = client.clone();
-            let id = id.clone();
-            async move {
-                for n in 301..=400 {
-                    client.say(&id, &n.to_string(), 1).await;
-                }
+    let client = Client::shared();
+    let id = fresh("stream");
+    client.create(&id).await;
+    client.say_all(&id, (1..=300).map(|n| n.to_string())).await;
+    let writer = tokio::spawn({
+        let client = client.clone();
+        let id = id.clone();
+        async move {
+            for n in 301..=400 {
+                client.say(&id, &n.to_string(), 1).await;
             }
-        });
-        let mut socket = Socket::open(&client, &id, "?cursor=0").await;
-        for seq in 1..=400 {
-            let frame = socket.next_change(words).await;
-            assert_eq!(
-                (&frame["type"], &frame["seq"], &frame["version"]),
-                (&json!(words.event), &json!(seq), &json!(seq))
-            );
-            assert_eq!(frame[words.event]["parts"][0]["text"], seq.to_string());
-            assert_eq!(frame[words.event]["seq"], seq);
         }
-        writer.await.unwrap();
+    });
+    let mut socket = Socket::open(&client, &id, "?cursor=0").await;
+    for seq in 1..=400 {
+        let frame = socket.next_change().await;
+        assert_eq!(
+            (&frame["type"], &frame["seq"], &frame["version"]),
+            (&json!("event"), &json!(seq), &json!(seq))
+        );
+        assert_eq!(frame["event"]["parts"][0]["text"], seq.to_string());
+        assert_eq!(frame["event"]["seq"], seq);
     }
+    writer.await.unwrap();
 }
 
 /// Streams share what one of them has read. Each gets it once.
 #[tokio::test]
 async fn each_of_many_streams_gets_every_change_once() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("many");
     client.create(&id).await;
     client.say(&id, "1", 1).await;
     let mut streams = Vec::new();
-    for words in DIALECTS.into_iter().cycle().take(12) {
-        let query = format!("?{}=true", words.include);
-        streams.push((words, Socket::open(&Client::shared(words), &id, &query).await));
+    for _ in 0..12 {
+        let query = "?includeEvents=true";
+        streams.push(Socket::open(&Client::shared(), &id, query).await);
     }
     let write = async {
         for n in 2..=50 {
@@ -149,12 +147,12 @@ async fn each_of_many_streams_gets_every_change_once() {
         client.put(&id, json!({"token_budget": 5_000})).await.expect(200);
         client.say(&id, "51", 1).await;
     };
-    let read = streams.into_iter().map(async |(words, mut socket)| {
+    let read = streams.into_iter().map(async |mut socket| {
         let mut versions = Vec::new();
         while versions.last() != Some(&53) {
-            let frame = socket.next_change(words).await;
-            if frame["type"] == words.event {
-                assert_eq!(frame[words.event]["parts"][0]["text"], frame["seq"].to_string());
+            let frame = socket.next_change().await;
+            if frame["type"] == "event" {
+                assert_eq!(frame["event"]["parts"][0]["text"], frame["seq"].to_string());
             }
             versions.push(frame["version"].as_u64().unwrap());
         }
@@ -170,23 +168,21 @@ async fn each_of_many_streams_gets_every_change_once() {
 
 #[tokio::test]
 async fn a_stream_tells_what_was_rewound() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("rewound");
-        client.create(&id).await;
-        client.say_all(&id, (1..=4).map(|n| n.to_string())).await;
-        let mut socket = Socket::open(&client, &id, "?cursor=4").await;
-        client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 2})).await.expect(200);
-        let rewind = json!({"type": "rewind", "version": 5, "range": {"from_seq": 3, "to_seq": 4}});
-        assert_eq!(socket.next_change(words).await, rewind);
-        let window = socket.next().await.unwrap();
-        assert_eq!((&window["type"], &window["used_tokens"]), (&json!(words.window), &json!(2)));
-    }
+    let client = Client::shared();
+    let id = fresh("rewound");
+    client.create(&id).await;
+    client.say_all(&id, (1..=4).map(|n| n.to_string())).await;
+    let mut socket = Socket::open(&client, &id, "?cursor=4").await;
+    client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 2})).await.expect(200);
+    let rewind = json!({"type": "rewind", "version": 5, "range": {"from_seq": 3, "to_seq": 4}});
+    assert_eq!(socket.next_change().await, rewind);
+    let window = socket.next().await.unwrap();
+    assert_eq!((&window["type"], &window["used_tokens"]), (&json!("window"), &json!(2)));
 }
 
 #[tokio::test]
 async fn a_cursor_resumes_and_no_cursor_means_from_now() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("resume");
     client.create(&id).await;
     client.say_all(&id, (1..=5).map(|n| n.to_string())).await;
@@ -205,34 +201,29 @@ async fn a_cursor_resumes_and_no_cursor_means_from_now() {
 
 #[tokio::test]
 async fn news_is_followed_by_the_size_of_the_window() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("sizes");
-        client.put(&id, json!({"token_budget": 100})).await.expect(201);
-        let mut socket = Socket::open(&client, &id, "").await;
-        client.say(&id, "a", 10).await;
-        assert_eq!(socket.next().await.unwrap()["type"], words.event);
-        let size = socket.next().await.unwrap();
-        assert_eq!(
-            size,
-            json!({"type": words.window, "version": 1, "used_tokens": 10, "needs_compaction": false})
-        );
-        client.say_all(&id, (0..40).map(|n| n.to_string())).await;
-        let mut sizes = Vec::new();
-        while sizes.last().is_none_or(|size: &Value| size["version"] != 41) {
-            let frame = socket.next().await.unwrap();
-            if frame["type"] == words.window {
-                sizes.push(frame);
-            }
+    let client = Client::shared();
+    let id = fresh("sizes");
+    client.put(&id, json!({"token_budget": 100})).await.expect(201);
+    let mut socket = Socket::open(&client, &id, "").await;
+    client.say(&id, "a", 10).await;
+    assert_eq!(socket.next().await.unwrap()["type"], "event");
+    let size = socket.next().await.unwrap();
+    assert_eq!(size, json!({"type": "window", "version": 1, "used_tokens": 10, "needs_compaction": false}));
+    client.say_all(&id, (0..40).map(|n| n.to_string())).await;
+    let mut sizes = Vec::new();
+    while sizes.last().is_none_or(|size: &Value| size["version"] != 41) {
+        let frame = socket.next().await.unwrap();
+        if frame["type"] == "window" {
+            sizes.push(frame);
         }
-        assert!(sizes.len() <= 2, "coalesced: {sizes:?}");
-        assert_eq!(sizes.last().unwrap()["used_tokens"], 50);
     }
+    assert!(sizes.len() <= 2, "coalesced: {sizes:?}");
+    assert_eq!(sizes.last().unwrap()["used_tokens"], 50);
 }
 
 #[tokio::test]
 async fn every_version_yields_a_frame() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("versions");
     client.create(&id).await;
     client.say(&id, "a", 1).await;
@@ -264,7 +255,7 @@ async fn every_version_yields_a_frame() {
 
 #[tokio::test]
 async fn a_cursor_beyond_the_last_version_is_reset() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("reset");
     client.create(&id).await;
     client.say(&id, "a", 1).await;
@@ -296,9 +287,9 @@ async fn a_cursor_of_another_history_is_reset() {
     let id = fresh("history");
     // A restore fills a new cluster.
     let old_server = TestServer::start(|_| {});
-    let missing = Client::new(CONVERSATIONS, old_server.address).get(&id).await.expect(404);
+    let missing = Client::new(old_server.address).get(&id).await.expect(404);
     let old = missing.header("fastpaca-history");
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let new = client.create(&id).await.header("fastpaca-history").to_owned();
     client.say_all(&id, (1..=3).map(|n| n.to_string())).await;
 
@@ -331,45 +322,41 @@ async fn a_cursor_of_another_history_is_reset() {
 
 #[tokio::test]
 async fn events_can_be_left_out() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("sizes-only");
-        client.create(&id).await;
-        let mut socket = Socket::open(&client, &id, &format!("?{}=false", words.include)).await;
-        client.say(&id, "a", 4).await;
-        let frame = socket.next().await.unwrap();
-        assert_eq!((&frame["type"], &frame["used_tokens"]), (&json!(words.window), &json!(4)));
-    }
+    let client = Client::shared();
+    let id = fresh("sizes-only");
+    client.create(&id).await;
+    let mut socket = Socket::open(&client, &id, "?includeEvents=false").await;
+    client.say(&id, "a", 4).await;
+    let frame = socket.next().await.unwrap();
+    assert_eq!((&frame["type"], &frame["used_tokens"]), (&json!("window"), &json!(4)));
 }
 
 #[tokio::test]
 async fn server_sent_events_resume_by_their_id() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("sse");
-        client.create(&id).await;
-        client.say_all(&id, (1..=3).map(|n| n.to_string())).await;
-        let mut events = Events::open(&client, &id, "?cursor=0", None).await;
-        for seq in 1..=3 {
-            let (version, frame) = events.next().await.unwrap();
-            assert_eq!((version, &frame["type"], &frame["seq"]), (seq, &json!(words.event), &json!(seq)));
-        }
-        client.say(&id, "line\nbreak", 1).await;
+    let client = Client::shared();
+    let id = fresh("sse");
+    client.create(&id).await;
+    client.say_all(&id, (1..=3).map(|n| n.to_string())).await;
+    let mut events = Events::open(&client, &id, "?cursor=0", None).await;
+    for seq in 1..=3 {
         let (version, frame) = events.next().await.unwrap();
-        assert_eq!((version, &frame[words.event]["parts"][0]["text"]), (4, &json!("line\nbreak")));
-        drop(events);
-        // A client that reconnects uses its first URL again.
-        let mut events = Events::open(&client, &id, "?cursor=0", Some(2)).await;
-        assert_eq!(events.next().await.unwrap().0, 3);
-        assert_eq!(events.next().await.unwrap().0, 4);
-        client.request(Method::DELETE, &id).send().await.unwrap();
-        let (version, last) = events.next().await.unwrap();
-        assert_eq!((version, &last["type"]), (5, &json!("tombstoned")));
-        assert_eq!(events.next().await, None);
-        let over = client.request(Method::GET, &format!("{id}/stream")).header(ACCEPT, "text/event-stream");
-        let over = over.header("Last-Event-ID", "5").send().await.unwrap();
-        assert_eq!(over.status(), 204, "stops a client from reconnecting");
+        assert_eq!((version, &frame["type"], &frame["seq"]), (seq, &json!("event"), &json!(seq)));
     }
+    client.say(&id, "line\nbreak", 1).await;
+    let (version, frame) = events.next().await.unwrap();
+    assert_eq!((version, &frame["event"]["parts"][0]["text"]), (4, &json!("line\nbreak")));
+    drop(events);
+    // A client that reconnects uses its first URL again.
+    let mut events = Events::open(&client, &id, "?cursor=0", Some(2)).await;
+    assert_eq!(events.next().await.unwrap().0, 3);
+    assert_eq!(events.next().await.unwrap().0, 4);
+    client.request(Method::DELETE, &id).send().await.unwrap();
+    let (version, last) = events.next().await.unwrap();
+    assert_eq!((version, &last["type"]), (5, &json!("tombstoned")));
+    assert_eq!(events.next().await, None);
+    let over = client.request(Method::GET, &format!("{id}/stream")).header(ACCEPT, "text/event-stream");
+    let over = over.header("Last-Event-ID", "5").send().await.unwrap();
+    assert_eq!(over.status(), 204, "stops a client from reconnecting");
 }
 
 /// The `id` in the first block of server-sent events.
@@ -383,7 +370,7 @@ async fn greeting_id(client: &Client, id: &str, query: &str) -> Option<u64> {
 
 #[tokio::test]
 async fn a_client_cut_off_before_the_first_frame_misses_nothing() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("greeted");
     client.create(&id).await;
     client.say_all(&id, (1..=3).map(|n| n.to_string())).await;
@@ -402,7 +389,7 @@ async fn a_client_cut_off_before_the_first_frame_misses_nothing() {
 #[tokio::test]
 async fn a_client_that_has_seen_only_pings_misses_nothing() {
     let server = TestServer::start(|config| config.ping_interval = Duration::from_millis(300));
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let id = fresh("pinged");
     client.create(&id).await;
     client.say_all(&id, (1..=3).map(|n| n.to_string())).await;
@@ -418,7 +405,7 @@ async fn a_client_that_has_seen_only_pings_misses_nothing() {
 #[tokio::test]
 async fn a_client_may_ask_for_more_pings() {
     let server = TestServer::start(|config| config.ping_interval = Duration::from_secs(3_600));
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let id = fresh("pinged-often");
     client.create(&id).await;
     let (_, ping) = Events::open(&client, &id, "?ping_seconds=1", None).await.next().await.unwrap();
@@ -427,7 +414,7 @@ async fn a_client_may_ask_for_more_pings() {
 
 #[tokio::test]
 async fn a_last_event_id_is_checked_like_a_cursor() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("last-id");
     client.create(&id).await;
     client.say(&id, "a", 1).await;
@@ -447,24 +434,22 @@ async fn a_last_event_id_is_checked_like_a_cursor() {
 
 #[tokio::test]
 async fn errors_are_returned_before_the_upgrade() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let url = format!("ws://{}/v1/{}/nowhere/stream", client.address, words.resources);
-        let Err(Error::Http(rejection)) = connect_async(url).await else { panic!("upgraded") };
-        assert_eq!(rejection.status(), 404);
-        let body: Value = serde_json::from_slice(rejection.body().as_ref().unwrap()).unwrap();
-        assert_eq!(body["error"], "not_found");
-        let id = fresh("rejected");
-        client.create(&id).await;
-        let query = format!("{id}/stream?cursor=x");
-        let wrong = client.request(Method::GET, &query).header(ACCEPT, "text/event-stream");
-        assert!(Response::of(wrong).await.fails(400, "invalid_request").starts_with("cursor"));
-    }
+    let client = Client::shared();
+    let url = format!("ws://{}/v1/conversations/nowhere/stream", client.address);
+    let Err(Error::Http(rejection)) = connect_async(url).await else { panic!("upgraded") };
+    assert_eq!(rejection.status(), 404);
+    let body: Value = serde_json::from_slice(rejection.body().as_ref().unwrap()).unwrap();
+    assert_eq!(body["error"], "not_found");
+    let id = fresh("rejected");
+    client.create(&id).await;
+    let query = format!("{id}/stream?cursor=x");
+    let wrong = client.request(Method::GET, &query).header(ACCEPT, "text/event-stream");
+    assert!(Response::of(wrong).await.fails(400, "invalid_request").starts_with("cursor"));
 }
 
 #[tokio::test]
 async fn small_messages_of_clients_are_accepted_and_large_ones_are_not() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("chatter");
     client.create(&id).await;
     let mut socket = Socket::open(&client, &id, "").await;
@@ -479,7 +464,7 @@ async fn small_messages_of_clients_are_accepted_and_large_ones_are_not() {
 #[tokio::test]
 async fn the_number_of_streams_is_limited() {
     let server = TestServer::start(|config| config.stream_max_connections = 2);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     let first = Socket::open(&client, "a", "").await;
     let _second = Events::open(&client, "a", "", None).await;
@@ -506,7 +491,7 @@ async fn the_number_of_streams_is_limited() {
 async fn an_event_source_outlives_a_rejection() {
     let Some(mut page) = Browser::open().await else { return };
     let server = TestServer::start(|config| config.stream_max_connections = 1);
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     let documentation = include_str!("../../docs/guides/follow.md");
     let (_, follow) = documentation.split_once("```js\n").unwrap();
@@ -534,7 +519,7 @@ async fn an_event_source_outlives_a_rejection() {
 #[tokio::test]
 async fn a_shutdown_closes_streams_with_their_cursor() {
     let mut server = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     client.say("a", "x", 1).await;
     let mut socket = Socket::open(&client, "a", "?cursor=0").await;
@@ -561,7 +546,7 @@ async fn a_shutdown_closes_streams_with_their_cursor() {
 
 #[tokio::test]
 async fn a_stuck_reader_blocks_no_other_client() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("stuck");
     client.create(&id).await;
     let stuck = Socket::open(&client, &id, "?cursor=0").await;
@@ -569,13 +554,13 @@ async fn a_stuck_reader_blocks_no_other_client() {
     let text = "x".repeat(500_000);
     for seq in 1..=40_u64 {
         client.say(&id, &text, 1).await;
-        let frame = reading.next_change(CONVERSATIONS).await;
+        let frame = reading.next_change().await;
         assert_eq!(frame["seq"], seq);
     }
     // A reader that begins late still gets every event.
     let mut late = stuck;
     for seq in 1..=40_u64 {
-        assert_eq!(late.next_change(CONVERSATIONS).await["seq"], seq);
+        assert_eq!(late.next_change().await["seq"], seq);
     }
 }
 
@@ -583,7 +568,7 @@ async fn a_stuck_reader_blocks_no_other_client() {
 async fn an_upgrade_needs_a_key() {
     let server = TestServer::start(|config| config.api_keys = vec![fastpaca::config::Secret::new("k")]);
     let url = |address: SocketAddr| format!("ws://{address}/v1/conversations/a/stream");
-    Client::new(CONVERSATIONS, server.address).with_key("k").create("a").await;
+    Client::new(server.address).with_key("k").create("a").await;
     let Err(Error::Http(rejection)) = connect_async(url(server.address)).await else { panic!("upgraded") };
     assert_eq!(rejection.status(), 401);
     assert_eq!(rejection.headers()["www-authenticate"], "Bearer");
@@ -599,21 +584,21 @@ async fn an_event_above_the_current_limit_is_delivered() {
     let node = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4");
     let text = "x".repeat(900_000);
     let mut server = node.start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     client.create("a").await;
     client.say("a", &text, 1).await;
     server.stop();
     let server = node.with_env("FASTPACA_BODY_MAX_BYTES", "64KiB").start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     client.post("a", json!({"event": {"role": "user", "content": text}})).await.fails(413, "too_large");
     let mut socket = Socket::open(&client, "a", "?cursor=0").await;
-    let frame = socket.next_change(CONVERSATIONS).await;
+    let frame = socket.next_change().await;
     assert_eq!(frame["event"]["parts"][0]["text"], text);
 }
 
 #[tokio::test]
 async fn an_unknown_websocket_version_is_told_the_supported_one() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("version");
     client.create(&id).await;
     let handshake = client
@@ -629,7 +614,7 @@ async fn an_unknown_websocket_version_is_told_the_supported_one() {
 
 #[tokio::test]
 async fn server_sent_events_have_no_character_that_python_takes_for_a_line_break() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("separators");
     let text = "a\u{85}b\u{2028}c\u{2029}d";
     client.post(&id, json!({"create": {}, "event": {"role": "user", "content": text}})).await.expect(201);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::messages::said;
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{Client, fresh};
 
 struct Chat {
     client: Client,
@@ -22,12 +22,12 @@ impl Chat {
     }
 
     async fn with_budget(tokens: u64) -> Chat {
-        Chat::new(Client::shared(CONVERSATIONS), json!({"token_budget": tokens})).await
+        Chat::new(Client::shared(), json!({"token_budget": tokens})).await
     }
 
     async fn append(&self, messages: impl IntoIterator<Item = Value>) {
         let messages: Vec<Value> = messages.into_iter().collect();
-        self.client.post(&self.id, json!({self.client.words.events: messages})).await.expect(201);
+        self.client.post(&self.id, json!({"events": messages})).await.expect(201);
     }
 
     /// Appends turns whose messages have about `tokens` each.
@@ -41,7 +41,7 @@ impl Chat {
     }
 
     async fn window(&self, query: &str) -> Value {
-        self.client.get(&format!("{}/{}?{query}", self.id, self.client.words.window)).await.expect(200).json
+        self.client.get(&format!("{}/window?{query}", self.id)).await.expect(200).json
     }
 
     async fn plan(&self, query: &str) -> Option<Value> {
@@ -95,29 +95,24 @@ fn transcript(plan: &Value) -> &str {
 
 #[tokio::test]
 async fn the_plan_is_followed_until_nothing_is_due() {
-    for words in DIALECTS {
-        let chat = Chat::new(Client::shared(words), json!({"token_budget": 1_000})).await;
-        chat.append([said("system", "Be brief.")]).await;
-        chat.talk(2, 40).await;
-        assert_eq!((chat.plan("").await, &chat.window("").await["compaction_due"]), (None, &json!(false)));
-        chat.talk(30, 40).await;
-        assert_eq!(chat.window("").await["compaction_due"], true);
-        let plans = chat.follow("").await;
-        assert!(plans.len() > 2, "a long backlog takes several steps");
-        for plan in &plans {
-            assert_eq!((number(&plan["from_seq"]), number(&plan["to_seq"]) % 2), (2, 1), "{plan}");
-            assert!(transcript(plan).len() <= 4_000 && !transcript(plan).contains("omitted"), "{plan}");
-        }
-        assert!(transcript(&plans[1]).starts_with("[summary of earlier messages]\nabc "));
-        let window = chat.window("explain=true").await;
-        assert_eq!((&window["compaction_due"], &window["needs_compaction"]), (&json!(false), &json!(false)));
-        assert_eq!(window["left_out"], json!([]));
-        chat.client.get("absent/compaction").await.fails(404, "not_found");
-        chat.client
-            .get(&format!("{}/compaction?input_tokens=9", chat.id))
-            .await
-            .fails(400, "invalid_request");
+    let chat = Chat::new(Client::shared(), json!({"token_budget": 1_000})).await;
+    chat.append([said("system", "Be brief.")]).await;
+    chat.talk(2, 40).await;
+    assert_eq!((chat.plan("").await, &chat.window("").await["compaction_due"]), (None, &json!(false)));
+    chat.talk(30, 40).await;
+    assert_eq!(chat.window("").await["compaction_due"], true);
+    let plans = chat.follow("").await;
+    assert!(plans.len() > 2, "a long backlog takes several steps");
+    for plan in &plans {
+        assert_eq!((number(&plan["from_seq"]), number(&plan["to_seq"]) % 2), (2, 1), "{plan}");
+        assert!(transcript(plan).len() <= 4_000 && !transcript(plan).contains("omitted"), "{plan}");
     }
+    assert!(transcript(&plans[1]).starts_with("[summary of earlier messages]\nabc "));
+    let window = chat.window("explain=true").await;
+    assert_eq!((&window["compaction_due"], &window["needs_compaction"]), (&json!(false), &json!(false)));
+    assert_eq!(window["left_out"], json!([]));
+    chat.client.get("absent/compaction").await.fails(404, "not_found");
+    chat.client.get(&format!("{}/compaction?input_tokens=9", chat.id)).await.fails(400, "invalid_request");
 }
 
 #[tokio::test]

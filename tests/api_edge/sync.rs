@@ -8,7 +8,7 @@ use support::client::Response;
 use support::messages::tool_result;
 use support::rng::Rng;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 struct Chat {
     client: Client,
@@ -22,7 +22,7 @@ fn message(text: &str) -> Value {
 
 impl Chat {
     fn new() -> Chat {
-        Chat { client: Client::shared(CONVERSATIONS), id: fresh("synced") }
+        Chat { client: Client::shared(), id: fresh("synced") }
     }
 
     async fn send(&self, method: Method, path: &str, body: Value) -> Response {

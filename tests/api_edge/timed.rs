@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::messages::{calling, said, tool_result, ui, user};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const FRIDAY: &str = "2027-03-26T10:00:59.9+01:00";
 const LATER: &str = "2027-03-29T08:00:00+02:00";
@@ -25,7 +25,7 @@ struct Chat {
 
 impl Chat {
     async fn new() -> Chat {
-        let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("timed") };
+        let chat = Chat { client: Client::shared(), id: fresh("timed") };
         let settings = json!({"policy": "auto", "token_budget": 8_000, "metadata": {"user": chat.id}});
         chat.client.put(&chat.id, settings).await.expect(201);
         chat

@@ -15,7 +15,7 @@ use support::process::{Node, Process, program, server};
 use support::rng::Rng;
 use support::{small_settings, until};
 
-use crate::harness::{CONVERSATIONS, Client};
+use crate::harness::Client;
 use crate::streams::Socket;
 
 #[tokio::test]
@@ -73,7 +73,7 @@ fn run(node: &Process, arguments: &[&str]) {
 
 /// Lets each user take these steps. Reports the history of each one that fails.
 async fn walk(server: &Process, users: Vec<User>, steps: usize) -> Vec<User> {
-    let client = &Client::new(CONVERSATIONS, server.address());
+    let client = &Client::new(server.address());
     let walks = stream::iter(users).map(|mut user| async move {
         match AssertUnwindSafe(user.walk(client, steps)).catch_unwind().await {
             Ok(()) => Ok(user),

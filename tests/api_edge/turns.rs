@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::rng::Rng;
 
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{Client, TestServer, fresh};
 
 const QUERIES: [&str; 8] = [
     "",
@@ -45,7 +45,7 @@ async fn start(client: &Client, turns: usize, settings: Value) -> String {
 
 #[tokio::test]
 async fn the_last_response_does_not_show_in_the_next() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let mut rng = Rng::new(52);
     let id = start(&client, 60, json!({"token_budget": 6_000, "policy": {"strategy": "manual"}})).await;
     for number in 60..130 {
@@ -82,7 +82,7 @@ async fn the_last_response_does_not_show_in_the_next() {
 #[tokio::test]
 async fn a_turn_reads_few_of_the_messages_in_its_window() {
     let server = TestServer::start(|_| {});
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let count = async |prefix: &str| -> u64 {
         let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.text;
         let reads = metrics.lines().filter(|line| line.starts_with(prefix));

@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Response, text_of};
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 struct Chat {
     client: Client,
@@ -14,7 +14,7 @@ struct Chat {
 impl Chat {
     /// A user message with the ID `q`, and a reply with the ID `a`.
     async fn new() -> Chat {
-        let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("versions") };
+        let chat = Chat { client: Client::shared(), id: fresh("versions") };
         let events = [("q", "user"), ("a", "assistant")]
             .map(|(id, role)| json!({"id": id, "role": role, "parts": [{"type": "text", "text": id}]}));
         chat.post("events", json!({"create": {}, "format": "ai-sdk", "events": events})).await.expect(201);
@@ -121,7 +121,7 @@ async fn a_choice_holds_against_a_reply_that_is_still_open() {
 
 #[tokio::test]
 async fn a_sync_takes_a_copy_for_the_event_of_its_base() {
-    let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("versions") };
+    let chat = Chat { client: Client::shared(), id: fresh("versions") };
     let sync = async |texts: &[&str], mut body: Value| {
         let message = |text: &&str| json!({"role": if text.starts_with('q') { "user" } else { "assistant" }, "content": text});
         body["format"] = json!("openai-chat");
@@ -164,7 +164,7 @@ async fn a_rating_changes_only_the_version_and_the_page() {
 
 #[tokio::test]
 async fn a_rating_follows_a_message_that_a_sync_advances() {
-    let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("versions") };
+    let chat = Chat { client: Client::shared(), id: fresh("versions") };
     let history = |call: Value| {
         let question = json!({"id": "q", "role": "user", "parts": [{"type": "text", "text": "q"}]});
         let messages = json!([question, {"id": "a", "role": "assistant", "parts": [call]}]);

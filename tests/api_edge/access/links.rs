@@ -8,7 +8,7 @@ use support::client::Response;
 use support::until;
 
 use super::{Guarded, KEYS, ROOT, address, after, client, get, in_path, secret, token};
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 /// The links in a response or a frame.
 pub(super) fn links_in(json: &str) -> Vec<&str> {
@@ -17,7 +17,7 @@ pub(super) fn links_in(json: &str) -> Vec<&str> {
 
 /// A client without a credential, as an `<img>` is.
 pub(super) fn anybody() -> Client {
-    Client::new(CONVERSATIONS, address())
+    Client::new(address())
 }
 
 /// Creates a conversation with a message that has a file of each type. A file's content is its type.
@@ -143,7 +143,7 @@ async fn a_link_opens_its_one_file_until_that_is_redacted() {
 async fn a_link_ends_with_its_token_or_key_but_may_still_come_back() {
     let node = Guarded::start(&KEYS, |_| {});
     let backend = node.client(ROOT);
-    let img = Client::new(CONVERSATIONS, node.server.address);
+    let img = Client::new(node.server.address);
     let id = upload(&backend, &["image/png"]).await;
     let link_for = async |credential: String| links(&node.client(credential), &id).await.remove(0);
     let brief = link_for(token("writer", json!({"conversation": id, "follow_until": after(1.0)}))).await;

@@ -28,7 +28,7 @@ use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use self::jwt::after;
-use crate::harness::{CONVERSATIONS, Client, TestServer, fresh, shared};
+use crate::harness::{Client, TestServer, fresh, shared};
 use crate::streams::Socket;
 
 const ROOT: &str = "the-api-key-that-may-do-everything";
@@ -74,7 +74,7 @@ impl Guarded {
     }
 
     fn client(&self, credential: impl Into<String>) -> Client {
-        Client::new(CONVERSATIONS, self.server.address).with_key(credential.into().leak())
+        Client::new(self.server.address).with_key(credential.into().leak())
     }
 }
 

@@ -8,7 +8,7 @@ use support::client::Response;
 use support::jwt;
 
 use super::{ROOT, address, after, claims, secret, token};
-use crate::harness::{CONVERSATIONS, Client};
+use crate::harness::Client;
 
 const ANYBODY: &str = "anybody";
 const KEYS: &str = "reader writer acme other operator backup";
@@ -176,7 +176,7 @@ fn every_route_has_a_row() {
 
 #[tokio::test]
 async fn every_route_admits_the_callers_of_its_row_and_no_others() {
-    let client = Client::new(CONVERSATIONS, address());
+    let client = Client::new(address());
     for (number, route) in fastpaca::api::route_names().iter().enumerate() {
         let (_, row) = ROWS.iter().find(|(name, _)| *name == row_of(route)).expect(route);
         let admitted: Vec<&str> = row.iter().flat_map(|callers| callers.split(' ')).chain(["root"]).collect();
@@ -194,7 +194,7 @@ async fn every_route_admits_the_callers_of_its_row_and_no_others() {
 
 #[tokio::test]
 async fn no_route_takes_a_similar_id_for_one_within_the_prefix() {
-    let client = Client::new(CONVERSATIONS, address());
+    let client = Client::new(address());
     for route in fastpaca::api::route_names().iter().filter(|route| route.contains("{id}")) {
         for (id, caller) in LOOKALIKES.iter().flat_map(|id| [(id, "acme"), (id, "prefix")]) {
             let response = Response::of(request(&client, route, id, caller)).await;

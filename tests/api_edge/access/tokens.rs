@@ -7,7 +7,7 @@ use support::client::Response;
 use support::jwt;
 
 use super::{Guarded, KEYS, ROOT, address, after, claims, client, get, in_path, secret, socket, token};
-use crate::harness::{CONVERSATIONS, Client, fresh, shared};
+use crate::harness::{Client, fresh, shared};
 use crate::streams::Events;
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn only_a_correctly_signed_token_is_told_what_is_wrong() {
 
 #[tokio::test]
 async fn a_token_in_a_url_is_short_lived_and_for_one_conversation() {
-    let client = Client::new(CONVERSATIONS, address());
+    let client = Client::new(address());
     for wrong in [
         json!({"conversation": "a/b", "exp": after(90.0)}),
         json!({"conversation": "a/b", "stop": true}),
@@ -111,7 +111,7 @@ async fn a_stream_ends_at_follow_until_with_the_cursor_to_resume_from() {
     assert_eq!(seqs, Vec::from_iter(1..=seqs.len() as u64));
 
     let version = backend.get(&id).await.json["version"].as_u64().unwrap();
-    let page = Client::new(CONVERSATIONS, address());
+    let page = Client::new(address());
     let mut events = Events::open(&page, &id, &format!("?token={}", until(0.1)), None).await;
     assert_eq!(events.next().await, Some((version, json!({"type": "expired", "version": version}))));
     assert_eq!(events.next().await, None);
@@ -123,7 +123,7 @@ async fn a_user_has_limits_that_new_tokens_do_not_reset() {
     let path = in_path(&id);
     client(ROOT).create(&path).await;
     let of = |key: &str, sub: &str| token(key, json!({"conversation": id, "sub": sub}));
-    let http = Client::new(CONVERSATIONS, address());
+    let http = Client::new(address());
     let ask = |token: String| Response::of(http.request(Method::GET, &path).bearer_auth(token));
     let mut admitted = 0;
     let rejected = loop {

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{Client, PATIENCE, TestServer, fresh};
 
 async fn post_text(client: &Client, id: &str, text: impl Into<reqwest::Body>) -> Response {
     let request = client.request(Method::POST, &client.log(id)).header(CONTENT_TYPE, "application/json");
@@ -21,88 +21,80 @@ async fn post_text(client: &Client, id: &str, text: impl Into<reqwest::Body>) ->
 
 #[tokio::test]
 async fn bodies_that_are_not_json_are_named_as_such() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("not-json");
-        client.create(&id).await;
-        let in_event = |field: &str| format!(r#"{{"{}":{{"role":"user","parts":[{field}]}}}}"#, words.event);
-        for text in [
-            String::new(),
-            "{".to_owned(),
-            "nonsense".to_owned(),
-            "{}{}".to_owned(),
-            in_event(r#"{"type":"text","text":"\ud800"}"#),
-            in_event(r#"{"type":"text","text":"\x"}"#),
-            in_event("{\"type\":\"text\",\"text\":\"a\nb\"}"),
-            in_event(r#"{"type":"text",}"#),
-            in_event(&format!("{}{}", "[".repeat(200), "]".repeat(200))),
-            in_event(&"[".repeat(100_000)),
-        ] {
-            post_text(&client, &id, text).await.fails(400, "invalid_json");
-        }
-        let invalid_utf8 = [b"{\"".as_slice(), &[0xff, 0xfe], b"\":1}"].concat();
-        post_text(&client, &id, invalid_utf8).await.fails(400, "invalid_json");
-        let lone = in_event(r#"{"type":"text","text":"\uDEAD"}"#);
-        assert!(post_text(&client, &id, lone).await.fails(400, "invalid_json").contains(r"\uDEAD"));
-        for path in [id.clone(), format!("{id}/compact"), format!("{id}/metadata")] {
-            let method = match path.rsplit('/').next().unwrap() {
-                "compact" => Method::POST,
-                "metadata" => Method::PATCH,
-                _ => Method::PUT,
-            };
-            Response::of(client.request(method, &path).body("{\"a\":")).await.fails(400, "invalid_json");
-        }
-        assert_eq!(client.get(&id).await.json["version"], 0);
+    let client = Client::shared();
+    let id = fresh("not-json");
+    client.create(&id).await;
+    let in_event = |field: &str| format!(r#"{{"event":{{"role":"user","parts":[{field}]}}}}"#);
+    for text in [
+        String::new(),
+        "{".to_owned(),
+        "nonsense".to_owned(),
+        "{}{}".to_owned(),
+        in_event(r#"{"type":"text","text":"\ud800"}"#),
+        in_event(r#"{"type":"text","text":"\x"}"#),
+        in_event("{\"type\":\"text\",\"text\":\"a\nb\"}"),
+        in_event(r#"{"type":"text",}"#),
+        in_event(&format!("{}{}", "[".repeat(200), "]".repeat(200))),
+        in_event(&"[".repeat(100_000)),
+    ] {
+        post_text(&client, &id, text).await.fails(400, "invalid_json");
     }
+    let invalid_utf8 = [b"{\"".as_slice(), &[0xff, 0xfe], b"\":1}"].concat();
+    post_text(&client, &id, invalid_utf8).await.fails(400, "invalid_json");
+    let lone = in_event(r#"{"type":"text","text":"\uDEAD"}"#);
+    assert!(post_text(&client, &id, lone).await.fails(400, "invalid_json").contains(r"\uDEAD"));
+    for path in [id.clone(), format!("{id}/compact"), format!("{id}/metadata")] {
+        let method = match path.rsplit('/').next().unwrap() {
+            "compact" => Method::POST,
+            "metadata" => Method::PATCH,
+            _ => Method::PUT,
+        };
+        Response::of(client.request(method, &path).body("{\"a\":")).await.fails(400, "invalid_json");
+    }
+    assert_eq!(client.get(&id).await.json["version"], 0);
 }
 
 #[tokio::test]
 async fn wrong_types_for_every_field_are_named() {
     let wrong = [json!(true), json!(-1), json!(1.5), json!("x"), json!([[]]), json!({"a": {}})];
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let id = fresh("types");
-        client.create(&id).await;
-        // Each field with the kind of JSON that it accepts.
-        let event_fields = [
-            ("role", "string"),
-            ("parts", "array of objects"),
-            ("content", "any but a list of lists"),
-            ("metadata", "object"),
-            ("token_count", "number"),
-        ];
-        let body_fields = [("idempotency_key", "string"), ("if_version", "number")];
-        let fits = |kind: &str, value: &Value| match kind {
-            "string" => value.is_string(),
-            "any but a list of lists" => !value.is_array(),
-            "object" => value.is_object(),
-            "number" => value.is_u64(),
-            _ => false,
-        };
-        for value in &wrong {
-            for (field, kind) in event_fields.iter().filter(|(_, kind)| !fits(kind, value)) {
-                let mut event = json!({"role": "user", "parts": []});
-                event[*field] = value.clone();
-                if *field == "content" {
-                    event.as_object_mut().unwrap().remove("parts");
-                }
-                let message =
-                    client.post(&id, json!({words.event: event})).await.fails(400, "invalid_request");
-                assert!(
-                    message.starts_with(&format!("{}.{field}", words.event)),
-                    "{field} ({kind}): {message}"
-                );
+    let client = Client::shared();
+    let id = fresh("types");
+    client.create(&id).await;
+    // Each field with the kind of JSON that it accepts.
+    let event_fields = [
+        ("role", "string"),
+        ("parts", "array of objects"),
+        ("content", "any but a list of lists"),
+        ("metadata", "object"),
+        ("token_count", "number"),
+    ];
+    let body_fields = [("idempotency_key", "string"), ("if_version", "number")];
+    let fits = |kind: &str, value: &Value| match kind {
+        "string" => value.is_string(),
+        "any but a list of lists" => !value.is_array(),
+        "object" => value.is_object(),
+        "number" => value.is_u64(),
+        _ => false,
+    };
+    for value in &wrong {
+        for (field, kind) in event_fields.iter().filter(|(_, kind)| !fits(kind, value)) {
+            let mut event = json!({"role": "user", "parts": []});
+            event[*field] = value.clone();
+            if *field == "content" {
+                event.as_object_mut().unwrap().remove("parts");
             }
-            for (field, _) in body_fields.iter().filter(|(_, kind)| !fits(kind, value)) {
-                let body = json!({words.event: {"role": "user", "content": "a"}, *field: value});
-                let message = client.post(&id, body).await.fails(400, "invalid_request");
-                assert!(message.starts_with(field), "{message}");
-            }
-            let message = client.post(&id, value.clone()).await.fails(400, "invalid_request");
-            assert!(!message.is_empty());
+            let message = client.post(&id, json!({"event": event})).await.fails(400, "invalid_request");
+            assert!(message.starts_with(&format!("event.{field}")), "{field} ({kind}): {message}");
         }
-        assert_eq!(client.get(&id).await.json["version"], 0, "nothing was appended");
+        for (field, _) in body_fields.iter().filter(|(_, kind)| !fits(kind, value)) {
+            let body = json!({"event": {"role": "user", "content": "a"}, *field: value});
+            let message = client.post(&id, body).await.fails(400, "invalid_request");
+            assert!(message.starts_with(field), "{message}");
+        }
+        let message = client.post(&id, value.clone()).await.fails(400, "invalid_request");
+        assert!(!message.is_empty());
     }
+    assert_eq!(client.get(&id).await.json["version"], 0, "nothing was appended");
 }
 
 #[tokio::test]
@@ -110,7 +102,7 @@ async fn bodies_over_the_limit_are_rejected_whole() {
     // A segment of the default size, into which the largest batch fits.
     let server =
         TestServer::start(|config| (config.segment_bytes, config.body_max_bytes) = (64 << 20, 1 << 20));
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let id = fresh("large");
     client.create(&id).await;
     let event = |bytes: usize| {
@@ -139,7 +131,7 @@ async fn a_client_that_is_still_sending_sees_the_rejection() {
         config.api_keys = vec![Secret::new("k")];
         config.max_inflight_requests = 1;
     });
-    let client = Client::new(CONVERSATIONS, server.address).with_key("k");
+    let client = Client::new(server.address).with_key("k");
     let key = "authorization: Bearer k\r\n";
     let piece = vec![b' '; 64 << 10];
     for (path, headers, pieces, status) in [
@@ -172,7 +164,7 @@ async fn a_client_that_is_still_sending_sees_the_rejection() {
 async fn a_hundred_megabytes_are_rejected_in_bounded_memory() {
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4").start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     client.create("huge").await;
     let before = resident_bytes(server.pid()).unwrap();
     post_text(&client, "huge", vec![b' '; 100 << 20]).await.fails(413, "too_large");
@@ -191,7 +183,7 @@ async fn a_hundred_megabytes_are_rejected_in_bounded_memory() {
 async fn millions_of_items_are_rejected_in_bounded_memory() {
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4").start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     client.create("many").await;
     let before = resident_bytes(server.pid()).unwrap();
     let count = 4_000_000;
@@ -213,7 +205,7 @@ async fn millions_of_items_are_rejected_in_bounded_memory() {
 #[tokio::test]
 async fn a_large_body_is_rejected_while_uploads_are_throttled() {
     let server = TestServer::start(|config| config.upload_bytes_per_second = Some(16 << 10));
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let id = fresh("uploads");
     client.create(&id).await;
     // The first upload is admitted immediately, and takes up the next two minutes.

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::{CONVERSATIONS, Client, PATIENCE, TestServer};
+use crate::harness::{Client, PATIENCE, TestServer};
 
 /// Sends bytes and reads until the connection ends.
 pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
@@ -29,7 +29,7 @@ async fn slow_heads_bodies_and_idle_starts_are_cut_off() {
         config.body_timeout = Duration::from_millis(800);
     });
     let address = server.address;
-    Client::new(CONVERSATIONS, address).create("a").await;
+    Client::new(address).create("a").await;
     for head in
         ["", "P", "PRI * HTTP/2.0\r\n", "GET /health/live HT", "GET /health/live HTTP/1.1\r\nhost: x\r\n"]
     {
@@ -98,7 +98,7 @@ async fn half_open_connections_do_not_block_other_clients() {
         config.max_connections_per_address = 250;
     });
     let _open = futures_util::future::join_all((0..1_000).map(|_| TcpStream::connect(server.address))).await;
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let served = async {
         while Response::try_of(client.raw(Method::GET, "/health/live")).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -191,7 +191,7 @@ async fn clients_that_take_every_connection_leave_room_for_nodes_and_monitoring(
 
 #[tokio::test]
 async fn garbage_and_oversized_heads_end_the_connection() {
-    let address = Client::shared(CONVERSATIONS).address;
+    let address = Client::shared().address;
     for bytes in [
         b"\x00\x01\x02\x03\r\n\r\n".to_vec(),
         b"GET / HTTP/9.9\r\n\r\n".to_vec(),

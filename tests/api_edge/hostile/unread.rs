@@ -11,11 +11,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::harness::{CONVERSATIONS, Client, PATIENCE, TestServer, fresh};
+use crate::harness::{Client, PATIENCE, TestServer, fresh};
 
 #[tokio::test]
 async fn an_unread_response_blocks_no_other_client() {
-    let client = Client::shared(CONVERSATIONS);
+    let client = Client::shared();
     let id = fresh("unread");
     client.create(&id).await;
     for _ in 0..8 {
@@ -56,7 +56,7 @@ async fn an_unsent_response_counts_as_a_request_in_flight() {
         config.max_inflight_requests = 2;
         config.segment_bytes = 64 << 20;
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     // More than the socket buffers hold.
     for _ in 0..16 {
@@ -110,7 +110,7 @@ async fn unread_responses_share_a_limit_in_bytes() {
         // The cache holds the window once for all requests.
         config.window_cache_bytes = Some(1 << 30);
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     for _ in 0..24 {
         client.say("a", &"x".repeat(1_000_000), 1).await;
@@ -231,7 +231,7 @@ async fn an_http2_stream_that_cannot_be_sent_is_closed_alone() {
         config.max_inflight_requests = 3;
         config.stream_max_connections = 2;
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     client.create("a").await;
     client.say("a", &"x".repeat(100_000), 1).await;
     let json = "application/json";

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::unread::ask_and_ignore;
-use crate::harness::{CONVERSATIONS, Client, PATIENCE, TestServer};
+use crate::harness::{Client, PATIENCE, TestServer};
 use crate::replies::Reply;
 use crate::streams::Socket;
 
@@ -48,7 +48,7 @@ async fn large_conversation(client: &Client) -> String {
 async fn readers_of_the_same_bytes_share_their_memory() {
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).start().unwrap();
-    let client = Client::new(CONVERSATIONS, server.address());
+    let client = Client::new(server.address());
     let id = large_conversation(&client).await;
     let mut stalled = Vec::new();
     for (path, headers) in [
@@ -75,7 +75,7 @@ async fn readers_that_do_not_read_make_room_for_those_that_do() {
         config.batch_body_max_bytes = 8 << 20;
         config.segment_bytes = 64 << 20;
     });
-    let client = Client::new(CONVERSATIONS, server.address);
+    let client = Client::new(server.address);
     let text = large_text();
     let id = &large_conversation(&client).await;
     let mut stalled = Vec::new();

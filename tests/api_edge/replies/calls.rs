@@ -8,7 +8,7 @@ use support::messages::said;
 
 use super::delta;
 use super::pipes::events;
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 const BRIEF: &str = "Be brief.";
 
@@ -43,7 +43,7 @@ fn result() -> Value {
 
 impl Chat {
     fn fresh() -> Chat {
-        Chat { client: Client::shared(CONVERSATIONS), id: fresh("call") }
+        Chat { client: Client::shared(), id: fresh("call") }
     }
 
     async fn send(&self, method: Method, path: &str, body: Value) -> Response {

@@ -16,7 +16,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use support::client::Response;
 
-use crate::harness::{CONVERSATIONS, Client, fresh};
+use crate::harness::{Client, fresh};
 
 /// A reply that a test has begun.
 pub(crate) struct Reply {
@@ -31,7 +31,7 @@ pub(crate) struct Reply {
 impl Reply {
     /// Begins the reply `r` in a new conversation of the shared server.
     async fn fresh(format: &str) -> Reply {
-        Reply::at(&Client::shared(CONVERSATIONS), format).await
+        Reply::at(&Client::shared(), format).await
     }
 
     /// Begins the reply `r` in a new conversation, after one user message.

@@ -5,7 +5,7 @@ use serde_json::json;
 use support::client::Response;
 
 use super::{Events, Reply, delta};
-use crate::harness::{CONVERSATIONS, Client, TestServer};
+use crate::harness::{Client, TestServer};
 
 #[tokio::test]
 async fn a_reader_replays_follows_and_resumes() {
@@ -86,7 +86,7 @@ async fn a_reader_that_takes_nothing_holds_up_nobody() {
 #[tokio::test]
 async fn a_shutdown_breaks_a_stream_off_so_that_it_does_not_pass_for_complete() {
     let mut server = TestServer::start(|_| {});
-    let reply = Reply::at(&Client::new(CONVERSATIONS, server.address), "text").await;
+    let reply = Reply::at(&Client::new(server.address), "text").await;
     let reader = Events::open(reply.stream("")).await;
     server.stop();
     assert!(reader.response.text().await.is_err());

@@ -5,49 +5,43 @@ use serde_json::json;
 use support::client::Response;
 
 use super::{Events, Reply, delta};
-use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer};
+use crate::harness::{Client, TestServer};
 
 #[tokio::test]
 async fn a_reply_is_appended_once_although_every_request_is_repeated() {
-    for words in DIALECTS {
-        let client = Client::shared(words);
-        let first = Reply::at(&client, "json").await;
-        assert_eq!(first.end(json!({})).await.json, json!({"status": "completed", "seqs": [], "version": 1}));
-        let before = client.get(&first.id).await;
-        let options = json!({"format": "text", "metadata": {"model": "m"}, "estimator": "chars:1"});
-        let reply = first.next("a%2Fb", options.clone()).await;
-        assert_eq!(
-            client.put(&reply.path, options).await.expect(200).json,
-            json!({"next": 0, "status": "open"})
-        );
-        for (from, chunks, next) in [(0, json!(["a", "b"]), 2), (1, json!(["b", "c"]), 3), (3, json!([]), 3)]
-        {
-            for _ in 0..2 {
-                assert_eq!(reply.write(from, chunks.clone()).await.expect(200).json, json!({"next": next}));
-            }
+    let client = Client::shared();
+    let first = Reply::at(&client, "json").await;
+    assert_eq!(first.end(json!({})).await.json, json!({"status": "completed", "seqs": [], "version": 1}));
+    let before = client.get(&first.id).await;
+    let options = json!({"format": "text", "metadata": {"model": "m"}, "estimator": "chars:1"});
+    let reply = first.next("a%2Fb", options.clone()).await;
+    assert_eq!(client.put(&reply.path, options).await.expect(200).json, json!({"next": 0, "status": "open"}));
+    for (from, chunks, next) in [(0, json!(["a", "b"]), 2), (1, json!(["b", "c"]), 3), (3, json!([]), 3)] {
+        for _ in 0..2 {
+            assert_eq!(reply.write(from, chunks.clone()).await.expect(200).json, json!({"next": next}));
         }
-        for gap in [reply.write(4, json!(["e"])).await, reply.end(json!({"next": 4})).await] {
-            gap.fails(409, "chunk_gap");
-            assert_eq!(gap.json["next"], 3);
-        }
-        assert_eq!(reply.get("").await.json, json!({"status": "open", "next": 3}));
-        let open = async || client.get(&format!("{}/replies", reply.id)).await.json["replies"].take();
-        assert_eq!(open().await, json!([{"id": "a/b", "format": "text", "status": "open", "next": 3}]));
-        let meanwhile = client.get(&reply.id).await;
-        assert_eq!((&meanwhile.json, meanwhile.header("etag")), (&before.json, before.header("etag")));
-
-        let end = || reply.end(json!({"next": 3}));
-        for outcome in [end().await, end().await, reply.stop().await, reply.get("?wait=60").await] {
-            assert_eq!(
-                outcome.expect(200).json,
-                json!({"status": "completed", "seqs": [2], "version": 2, "finish_reason": "stop"})
-            );
-        }
-        let event = reply.event(2).await;
-        assert_eq!((&event["role"], &event["parts"][0]["text"]), (&json!("assistant"), &json!("abc")));
-        assert_eq!(event["metadata"], json!({"model": "m", "reply": {"finish_reason": "stop"}}));
-        assert_eq!(open().await, json!([]));
     }
+    for gap in [reply.write(4, json!(["e"])).await, reply.end(json!({"next": 4})).await] {
+        gap.fails(409, "chunk_gap");
+        assert_eq!(gap.json["next"], 3);
+    }
+    assert_eq!(reply.get("").await.json, json!({"status": "open", "next": 3}));
+    let open = async || client.get(&format!("{}/replies", reply.id)).await.json["replies"].take();
+    assert_eq!(open().await, json!([{"id": "a/b", "format": "text", "status": "open", "next": 3}]));
+    let meanwhile = client.get(&reply.id).await;
+    assert_eq!((&meanwhile.json, meanwhile.header("etag")), (&before.json, before.header("etag")));
+
+    let end = || reply.end(json!({"next": 3}));
+    for outcome in [end().await, end().await, reply.stop().await, reply.get("?wait=60").await] {
+        assert_eq!(
+            outcome.expect(200).json,
+            json!({"status": "completed", "seqs": [2], "version": 2, "finish_reason": "stop"})
+        );
+    }
+    let event = reply.event(2).await;
+    assert_eq!((&event["role"], &event["parts"][0]["text"]), (&json!("assistant"), &json!("abc")));
+    assert_eq!(event["metadata"], json!({"model": "m", "reply": {"finish_reason": "stop"}}));
+    assert_eq!(open().await, json!([]));
 }
 
 #[tokio::test]
@@ -86,13 +80,11 @@ async fn a_takeover_fences_the_old_writer() {
 
 #[tokio::test]
 async fn the_writer_may_supply_the_messages() {
-    for words in DIALECTS {
-        let reply = Reply::at(&Client::shared(words), "json").await;
-        reply.write(0, json!([1, null, {"a": []}])).await.expect(200);
-        let messages = ["one", "two"].map(|text| json!({"role": "assistant", "content": text}));
-        assert_eq!(reply.end(json!({words.events: messages})).await.json["seqs"], json!([2, 3]));
-        assert_eq!(reply.text(3).await, "two");
-    }
+    let reply = Reply::at(&Client::shared(), "json").await;
+    reply.write(0, json!([1, null, {"a": []}])).await.expect(200);
+    let messages = ["one", "two"].map(|text| json!({"role": "assistant", "content": text}));
+    assert_eq!(reply.end(json!({"events": messages})).await.json["seqs"], json!([2, 3]));
+    assert_eq!(reply.text(3).await, "two");
 }
 
 #[tokio::test]
@@ -121,7 +113,7 @@ async fn a_continued_message_is_rebuilt_for_readers_and_replaced() {
 #[tokio::test]
 async fn each_new_event_is_counted_once() {
     let server = TestServer::start(|_| ());
-    let reply = Reply::at(&Client::new(CONVERSATIONS, server.address), "text").await;
+    let reply = Reply::at(&Client::new(server.address), "text").await;
     reply.write(0, json!(["a"])).await.expect(200);
     for _ in 0..2 {
         reply.end(json!({})).await.expect(200);
@@ -176,7 +168,7 @@ async fn wrong_requests_name_their_fault() {
 async fn limits_reject_or_cut_and_free_their_slots() {
     let server =
         TestServer::start(|config| (config.body_max_bytes, config.reply_max_connections) = (4_096, 1));
-    let reply = Reply::at(&Client::new(CONVERSATIONS, server.address), "text").await;
+    let reply = Reply::at(&Client::new(server.address), "text").await;
     reply.write(0, json!(["x".repeat(4_096)])).await.fails(413, "too_large");
     reply.write(0, json!(["x".repeat(3_000), "y".repeat(3_000)])).await.expect(200);
 
