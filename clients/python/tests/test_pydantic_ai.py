@@ -17,6 +17,7 @@ from pydantic_ai.capabilities import AbstractCapability, Hooks, ModelFallback, P
 from pydantic_ai.exceptions import ModelHTTPError
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 from pydantic_ai.ui.vercel_ai import VercelAIAdapter
+from support import LAST_N
 
 INTERRUPTED = m.INTERRUPTED_TOOL_RETURN_CONTENT
 APPROVED = DeferredToolResults(approvals={"c0": True})
@@ -293,7 +294,7 @@ async def test_a_filter_sees_the_window_and_the_budget_still_holds(fp):
     def shout(messages):
         return [replace(x, parts=[replace(p, content=p.content.upper()) for p in x.parts]) for x in messages]
 
-    shop = Shop(fp, capabilities=[ProcessHistory(shout)], token_budget=100)
+    shop = Shop(fp, capabilities=[ProcessHistory(shout)], token_budget=100, policy=LAST_N)
     for letter in "abc":
         result = await shop.run(letter + " x" * 35)
     assert [text[:4] for text in shop.inputs[-1]] in (["B X ", "DONE", "C X "], ["C X "])

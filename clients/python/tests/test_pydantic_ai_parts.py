@@ -86,7 +86,7 @@ def test_a_guard_sees_a_message_that_joins_the_window_after_it_has_run(fastpaca,
     shop = Shop(None, guard, Hooks(before_model_request=summarise), FastpacaHistory(fastpaca))
     shop.ask("Hello.")
     shop.ask("And now?")
-    assert shop.requests[-1] == ["Summary of ***", "And now?"]
+    assert shop.requests[-1] == ["Summary of ***", "Hello.\n\nAnd now?"]
 
 
 def test_a_part_that_cannot_be_stored_is_rejected(fastpaca):

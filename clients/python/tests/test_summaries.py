@@ -29,7 +29,7 @@ def test_one_background_job_summarises_and_close_waits_for_it(fp, fastpaca_serve
     fp.close()
     assert not fastpaca_server.window("chat").get("compaction_due")
     request = fastpaca_server.conversation("chat", "anthropic").request("Be brief.")
-    assert request["system"] == "Be brief.\n\nThey talked about stock."
+    assert [block["text"] for block in request["system"]] == ["Be brief.", "They talked about stock."]
 
 
 def test_a_failing_model_fails_no_turn(fp, caplog):

@@ -6,7 +6,7 @@ import logging
 import pytest
 from fastpaca import Refused
 from pydantic import BaseModel
-from support import assistant, once, user
+from support import LAST_N, assistant, once, user
 
 
 def texts(chat):
@@ -18,7 +18,7 @@ def with_id(id, text):
 
 
 def test_a_growing_list_is_stored_once_and_its_instructions_reach_the_model(fp):
-    chat = fp.conversation("chat", "anthropic")
+    chat = fp.conversation("chat", "anthropic", policy=LAST_N)
     history = [{"role": "system"}]
     for day in ("Monday", "Tuesday"):
         history[0]["content"] = f"It is {day}."
@@ -104,10 +104,11 @@ def test_settings_that_have_no_effect_are_reported_once(fastpaca, caplog):
     assert ["another token_budget than" in message for message in caplog.messages] == [True]
 
 
-def test_a_chat_that_was_created_without_a_context_size_is_reported(fastpaca, caplog):
+def test_a_chat_with_the_servers_default_policy_is_reported(fastpaca, caplog):
     caplog.set_level(logging.WARNING, "fastpaca")
-    for id, settings in (("right", {"context_tokens": 8_000}), ("wrong", {})):
-        fastpaca.conversation(id, **settings).update(metadata={"title": "New chat"}, create=True)
+    fastpaca.conversation("right").update(metadata={"title": "New chat"}, create=True)
+    fastpaca.put("wrong")
+    for id in ("right", "wrong"):
         fastpaca.conversation(id, context_tokens=8_000).append(user("a"))
     assert ["'wrong' exists with another policy" in message for message in caplog.messages] == [True]
 

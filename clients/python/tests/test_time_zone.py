@@ -5,7 +5,7 @@ from datetime import datetime, timezone
 
 import pytest
 from fastpaca._data import times
-from support import assistant, user
+from support import LAST_N, assistant, user
 
 LINE = r"\[Sent \w+ \d{4}-\d\d-\d\d \d\d:\d\d \+05:30\]\n"
 
@@ -42,7 +42,7 @@ def test_only_the_model_reads_the_time_of_a_user_message(fp):
         assistant([{"type": "tool_use", "id": "t", "name": "trains", "input": {}}]),
         user([{"type": "tool_result", "tool_use_id": "t", "content": "None"}]),
     ]
-    chat = fp.conversation("chat", "anthropic", time_zone="Asia/Calcutta")
+    chat = fp.conversation("chat", "anthropic", time_zone="Asia/Calcutta", policy=LAST_N)
     assert chat.append(messages[0])["seq"] == 1
     chat.append(messages[1:])
     first, *rest = chat.request()["messages"]
