@@ -160,13 +160,14 @@ mod tests {
     use super::*;
     use crate::config::Secret;
 
-    /// Addresses for documentation, which no machine has.
     const PUBLIC: [&str; 3] = ["192.0.2.7", "::ffff:192.0.2.7", "2001:db8::7"];
 
     fn neighbours(change: impl FnOnce(&mut Config)) -> Neighbours {
         let mut config = Config::for_test("unused");
         change(&mut config);
-        Neighbours::new(&config)
+        // The subnets of the machine that runs the test must not count.
+        let subnets = Mutex::new(Some((Instant::now() + Duration::from_secs(3_600), Vec::new())));
+        Neighbours { subnets, ..Neighbours::new(&config) }
     }
 
     fn serves(neighbours: &Neighbours, from: &str, host: &str) -> bool {

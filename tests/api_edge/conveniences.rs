@@ -146,7 +146,8 @@ async fn an_unset_time_changes_nothing() {
     let client = Client::shared();
     let id = fresh("unset");
     let before = client.put(&id, json!({"expires_at": "2999-01-01T00:00:00Z"})).await.expect(201).json;
-    for unset in ["0001-01-01T00:00:00Z", "0001-01-01T00:00:00", "0000-12-31T16:07:02-07:52"] {
+    let texts = ["0001-01-01T00:00:00Z", "0001-01-01T00:00:00", "0000-12-31T16:07:02-07:52"];
+    for unset in texts.map(Value::from).into_iter().chain([json!(-62_135_596_800_i64)]) {
         let times = json!({"expires_at": unset, "created_at": unset, "updated_at": unset});
         assert_eq!(client.put(&id, times).await.expect(200).json, before, "{unset}");
     }

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use jiff::Timestamp;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -307,11 +308,10 @@ impl Settings {
         // A ratio alongside the policy takes precedence over one inside it.
         let trigger_ratio = trigger_ratio.or_else(|| policy.as_ref().and_then(Policy::trigger_ratio));
         let expected = Expected::read(fields.if_version, fields.if_transcript)?;
+        // The Unix epoch is the other common value of an unset time.
+        let is_date = |raw: &&RawValue| is_set(raw) && date(raw.get()) != Some(Timestamp::UNIX_EPOCH);
         let time = |raw: Option<&RawValue>, field: &str| {
-            let at_ms =
-                optional(raw.filter(is_set), field, "a date in RFC 3339, or a Unix time", any_date_ms)?;
-            // The Unix epoch is the other common value of an unset time.
-            Ok::<_, ApiError>(at_ms.filter(|at_ms| *at_ms > 0))
+            optional(raw.filter(is_date), field, "a date in RFC 3339, or a Unix time", any_date_ms)
         };
         let put = Put {
             token_budget,
@@ -613,7 +613,8 @@ fn ratio(raw: &RawValue) -> Option<f64> {
 
 /// False for the year 1, whose first moment is in the year 0 west of Greenwich.
 fn is_set(time: &&RawValue) -> bool {
-    !string(time).is_some_and(|time| time.starts_with("0001-") || time.starts_with("0000-12-31"))
+    const YEAR_2_SECOND: i64 = -62_104_060_800;
+    date(time.get()).is_none_or(|time| time.as_second() >= YEAR_2_SECOND)
 }
 
 fn date_ms(raw: &RawValue) -> Option<u64> {
