@@ -406,9 +406,17 @@ async fn an_operator_erases_a_conversation_by_its_id() {
     let id = fresh("to-be-erased");
     client.create(&id).await;
     client.say(&id, "my passport is X1234567", 1).await;
+    client
+        .put(&format!("{id}/retention"), json!({"seconds": 90 * 86_400, "grace_seconds": 1}))
+        .await
+        .expect(200);
     page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
     page.until("document.querySelector('.message')").await;
     page.click("[role=tab]", "Settings").await;
+    page.until(
+        "document.querySelector('.panel .facts')?.textContent.includes('Retention period90 d, ends ')",
+    )
+    .await;
     page.click(".panel summary", "Erase").await;
     let type_id = |id: &str| {
         format!(

@@ -102,13 +102,18 @@ function showCurrent(view, { heading, panel, id, place, signal }) {
   return stayCurrent(signal, LOOK_MS, look);
 }
 
-function settings({ root, id, latest }) {
+function settings({ root, id, signal, latest }) {
   const card = h("div");
   root.append(card, eraseForm(id));
-  return () => card.replaceChildren(facts(latest()));
+  return async () => {
+    card.replaceChildren(facts(latest()));
+    // Only listings have the retention period. An ID is the first of those that begin with it.
+    const [row] = (await getLocal("v1/conversations", signal, { prefix: id, limit: 1 })).conversations;
+    if (row?.id === id && row.retention) card.replaceChildren(facts(latest(), row.retention));
+  };
 }
 
-function facts(conversation) {
+function facts(conversation, retention) {
   const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
   const json = (value) => h("pre", {}, JSON.stringify(value, null, 2));
   const { expires_at: end, expires_in_seconds: after } = conversation;
@@ -124,6 +129,7 @@ function facts(conversation) {
       fact("Created", time(conversation.created_at)),
       fact("Updated", time(conversation.updated_at)),
       (end || after) && fact("Expires", end ? time(end) : `${seconds(after)} after its last write`),
+      retention && fact("Retention period", `${seconds(retention.seconds)}, ends ${time(retention.expires_at)}`),
     ),
     h("h3", {}, "Policy"),
     json(conversation.policy),
