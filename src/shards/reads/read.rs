@@ -316,9 +316,10 @@ impl Shards {
         let deadline = Deadline::after(self.0.request_timeout);
         let mut search = Search::new(attached, group);
         let linearizable = options.consistency == Consistency::Linearizable;
+        let needs_news = linearizable || options.min_version.is_some();
         let patience_ends = Instant::now() + version_wait;
         loop {
-            let serves = |replica: &Arc<dyn LocalReplica>| !(linearizable && attached.is_leaving(&**replica));
+            let serves = |replica: &Arc<dyn LocalReplica>| !(needs_news && attached.is_leaving(&**replica));
             let missed = match attached.readable(group).filter(serves) {
                 Some(replica) => {
                     let fresh = if linearizable {

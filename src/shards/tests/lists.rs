@@ -11,7 +11,9 @@ use crate::conversation::{Action, Put, field_texts};
 use crate::formats::view::View;
 use crate::shards::placement::group_of;
 use crate::shards::remote::transport::Method;
-use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Search, SearchQuery, Shards, Unavailable};
+use crate::shards::{
+    Consistency, ListOrder, ListQuery, ReadError, ReadOptions, Search, SearchQuery, Shards, Unavailable,
+};
 
 async fn all(shards: &Shards, query: &ListQuery) -> Vec<String> {
     let mut query = query.clone();
@@ -114,6 +116,10 @@ async fn no_read_waits_for_a_replica_that_has_left_its_group() {
     };
     tokio::join!(timeout(Duration::from_secs(1), reads()), moves).0.unwrap();
     timeout(Duration::from_millis(100), reads()).await.unwrap();
+    // A window is read at the version that the leader has named.
+    let at_version = ReadOptions { consistency: Consistency::Local, min_version: Some(0) };
+    let described = timeout(Duration::from_millis(100), cluster.node(2).describe(&chat, at_version));
+    assert!(described.await.unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
