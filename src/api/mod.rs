@@ -37,3 +37,8 @@ pub use self::routes::route_names;
 pub use self::serve::serve;
 pub use self::transport::peer_upgrades::{PeerAcceptor, PeerIo, Unproven};
 pub(crate) use self::wire::cursor;
+
+/// The `Content-Type` of responses. Without a charset, text is decoded as Latin-1 by Python's `requests`, and
+/// by older versions of Dart's `http`.
+const JSON_UTF8: &str = "application/json; charset=utf-8";
+const EVENT_STREAM_UTF8: &str = "text/event-stream; charset=utf-8";

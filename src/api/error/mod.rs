@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use self::body::Error;
-use super::wire::media_type::JSON_UTF8;
+use super::JSON_UTF8;
 use crate::conversation::{
     MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, QueueRejection, Rejection, ReplyId, ReplyStatus,
 };

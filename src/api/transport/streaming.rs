@@ -10,13 +10,13 @@ use http::{HeaderName, HeaderValue, header};
 use memchr::memmem;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-use crate::api::wire::media_type;
+use crate::api::EVENT_STREAM_UTF8;
 
 /// A response of server-sent events, which proxies must neither cache nor buffer.
 pub(crate) fn event_stream(events: Body) -> Response {
     let mut response = Response::new(Body::from_stream(events.into_data_stream().map_ok(escape_separators)));
     let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
-    set(header::CONTENT_TYPE, media_type::EVENT_STREAM_UTF8);
+    set(header::CONTENT_TYPE, EVENT_STREAM_UTF8);
     set(header::CACHE_CONTROL, "no-cache");
     set(HeaderName::from_static("x-accel-buffering"), "no");
     response

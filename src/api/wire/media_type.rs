@@ -12,11 +12,6 @@ pub(crate) const NDJSON: &str = "application/x-ndjson";
 /// Server-sent events.
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
-/// The same types as the `Content-Type` of a response. Without a charset, text is decoded as Latin-1 by
-/// Python's `requests`, and by older versions of Dart's `http`.
-pub(crate) const JSON_UTF8: &str = "application/json; charset=utf-8";
-pub(crate) const EVENT_STREAM_UTF8: &str = "text/event-stream; charset=utf-8";
-
 /// Whether a request's body is of this media type.
 pub(crate) fn is_sent(headers: &HeaderMap, media: &str) -> bool {
     let sent = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());

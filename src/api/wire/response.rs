@@ -10,8 +10,8 @@ use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 
 use super::json_writer::Json;
-use super::media_type;
 use super::viewed::{Viewed, Viewer};
+use crate::api::JSON_UTF8;
 use crate::api::access::Principal;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment, patched};
 use crate::formats::Format;
@@ -294,7 +294,7 @@ impl From<Json> for Body {
 pub(crate) fn respond(status: StatusCode, text: impl Into<Body>) -> Response {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::JSON_UTF8));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON_UTF8));
     response
 }
 
