@@ -515,9 +515,9 @@ class ListFilters(Freshness, total=False):
     prefix: str | None
     """Lists only conversations whose ID begins with this string. By default, any ID matches."""
 
-    status: Literal["active", "tombstoned"] | None
-    """Lists only `"active"` conversations, or only `"tombstoned"` ones, which `delete` has made read-only. By default,
-    both are listed."""
+    status: Literal["active", "tombstoned", "all"] | None
+    """Lists only `"active"` conversations, or only `"tombstoned"` ones, which `delete` has made read-only. The default
+    is `"all"` with a key, and `"active"` with a token."""
 
     queue: QueueState | None
     """Lists only conversations whose queued messages wait for a reply to end (`"awaits_reply"`), wait for tool results

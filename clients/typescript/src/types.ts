@@ -386,7 +386,7 @@ export interface ListOptions extends SearchOptions {
   order?: "id" | "updated" | "created" | undefined;
   /** Lists only conversations whose ID begins with this string. By default, any ID matches. */
   prefix?: string | undefined;
-  /** Lists only `active` or only `tombstoned` (deleted) conversations. By default, lists both. */
+  /** Lists `active`, `tombstoned` (deleted) or `all` conversations. The default is `all`, but `active` with a token. */
   status?: string | undefined;
   /**
    * Lists only conversations whose queued messages are in this state. For example, `due` finds the conversations in
