@@ -50,7 +50,7 @@ impl Shards {
     }
 
     /// Fails with [`ReadError::ErasedSince`] if this handle's fence excludes the conversation now.
-    pub(super) async fn check_fence(&self, id: &ConversationId) -> Result<(), ReadError> {
+    pub async fn check_fence(&self, id: &ConversationId) -> Result<(), ReadError> {
         let Some(version) = self.1.of(id) else { return Ok(()) };
         // Boxed, because reads call this in turn.
         match Box::pin(Shards::of(self.0.clone()).describe(id, ReadOptions::default())).await? {

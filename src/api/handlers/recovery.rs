@@ -49,6 +49,8 @@ pub(crate) async fn report(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
+    // Otherwise a late worker would be told to call its model again.
+    scope.shards().check_fence(&id).await?;
     let recovery = match RecoveryReport::parse(&body.bytes)? {
         Some(report) => match report.stage {
             CallStage::Announced => announced(&scope, &id, report).await?,

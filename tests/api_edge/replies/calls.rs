@@ -248,7 +248,9 @@ async fn a_reply_without_a_request_does_not_block_its_conversation() {
     let joined = chat.begin("r3", json!({"events": [result()]})).await;
     assert_eq!(joined.contents(), json!([BRIEF, "Is A-19 in stock?", null, "seven left", "And A-20?"]));
     chat.pipe(&joined, &[delta("Yes.", Some("stop"))]).await;
-    let too_long = json!({"events": [message(&"word ".repeat(20_000))]});
+    let mut pinned = message(&"word ".repeat(20_000));
+    pinned["metadata"] = json!({"window": {"pinned": true}});
+    let too_long = json!({"events": [pinned]});
     chat.try_begin("r4", too_long).await.fails(409, "over_budget");
     let outcome = chat.get("/replies/r4").await;
     assert_eq!((&outcome["status"], &outcome["error"]["code"]), (&json!("failed"), &json!("over_budget")));
