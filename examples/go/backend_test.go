@@ -90,12 +90,16 @@ func (c client) expect(contents ...string) {
 }
 
 // inspecting lets reject see each request first. If that returns a text, it is the provider's error.
-func inspecting(reject func([]message) string) http.HandlerFunc {
+func inspecting(t *testing.T, reject func([]sent) string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		content, err := io.ReadAll(r.Body)
-		var body struct{ Messages []message }
-		if err != nil || json.Unmarshal(content, &body) != nil {
+		if err != nil {
 			return // The backend has aborted the call.
+		}
+		var body struct{ Messages []sent }
+		if err := json.Unmarshal(content, &body); err != nil {
+			t.Errorf("a request is invalid: %v: %s", err, content)
+			return
 		}
 		if why := reject(body.Messages); why != "" {
 			http.Error(w, why, http.StatusBadRequest)
@@ -106,14 +110,20 @@ func inspecting(reject func([]message) string) http.HandlerFunc {
 	}
 }
 
-// strict fails the test unless each call is directly followed by its result, and users have said the rest.
+// strict fails the test unless each call is directly followed by its result. A late result is text, and needs a call
+// that was interrupted.
 func strict(t *testing.T) http.Handler {
-	return inspecting(func(messages []message) string {
+	return inspecting(t, func(messages []sent) string {
+		interrupted := 0
 		for at, this := range messages[1:] {
 			before := messages[at]
+			if this.Role == "tool" && strings.HasPrefix(this.text(), "Interrupted") {
+				interrupted++
+			} else if this.Role == "user" {
+				interrupted -= strings.Count(this.text(), "[result of ")
+			}
 			isAwaited := len(before.ToolCalls) > 0 && this.ToolCallID == before.ToolCalls[0].ID
-			isStray := this.Role == "user" && strings.Contains(this.Content, "seven left")
-			if isAwaited != (this.Role == "tool") || len(before.ToolCalls) > 0 && !isAwaited || isStray {
+			if isAwaited != (this.Role == "tool") || len(before.ToolCalls) > 0 && !isAwaited || interrupted < 0 {
 				t.Errorf("message %d of a request is misplaced: %+v", at+1, messages)
 			}
 		}
@@ -140,8 +150,8 @@ func TestTurns(t *testing.T) {
 	})
 
 	t.Run("a rejected request is retried in a plainer form", func(t *testing.T) {
-		c := newClient(t, nodes.urls, inspecting(func(messages []message) string {
-			if slices.ContainsFunc(messages, func(it message) bool { return it.Role == "tool" }) {
+		c := newClient(t, nodes.urls, inspecting(t, func(messages []sent) string {
+			if slices.ContainsFunc(messages, func(it sent) bool { return it.Role == "tool" }) {
 				return "Invalid tool message"
 			}
 			return ""
@@ -154,7 +164,7 @@ func TestTurns(t *testing.T) {
 	})
 
 	t.Run("a provider that rejects everything ends the reply", func(t *testing.T) {
-		c := newClient(t, nodes.urls, inspecting(func([]message) string { return "Invalid model" }), "rejected")
+		c := newClient(t, nodes.urls, inspecting(t, func([]sent) string { return "Invalid model" }), "rejected")
 		c.do("POST", "", "Hello")
 		c.expect("Hello")
 		if _, err := c.send("POST", "guest:rejected/rewind", object{"to_seq": 0}); err != nil {
