@@ -112,13 +112,15 @@ async fn messages(client: &Client) -> Responses {
     for (path, _) in conversations(client).await {
         let log =
             client.bytes(&format!("{path}/events?versions=true"), "application/x-ndjson").await.unwrap();
-        for event in serde_json::Deserializer::from_slice(&log).into_iter::<Value>().map(Result::unwrap) {
-            messages.insert(format!("{path}/events/{}", event["seq"]), kept(&event));
-        }
+        let events = serde_json::Deserializer::from_slice(&log).into_iter::<Value>().map(Result::unwrap);
         let queue = client.get(&format!("{path}/queue")).await.json["messages"].take();
-        messages.extend(
-            (0..).zip(queue.as_array().unwrap()).map(|(at, it)| (format!("{path}/queue {at}"), kept(it))),
-        );
+        let queue = queue.as_array().unwrap();
+        // An import queues a message anew, so it no longer waits for a call that later rounds have passed.
+        let all = events.chain(queue.iter().cloned());
+        messages.extend((1..).zip(all).map(|(at, it)| (format!("{path} message {at}"), kept(&it))));
+        if path.ends_with("/waiting") {
+            messages.insert(format!("{path}/queue"), Ok(queue.len().to_string()));
+        }
     }
     messages
 }
