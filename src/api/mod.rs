@@ -16,6 +16,7 @@ mod extract;
 mod frames;
 mod handlers;
 mod history;
+mod log_detail;
 mod neighbours;
 mod openapi;
 mod origin;

@@ -2,29 +2,20 @@
 //! messages in the scratch directory, and would not stop the first process of a container at all.
 
 use futures_util::future::select_all;
-use libc::{
-    SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ, c_int,
-};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failed;
-use crate::platform;
-
-/// The signals with which people and supervisors ask a command to stop.
-const STOPS: [c_int; 2] = [SIGINT, SIGTERM];
-/// Other signals that end a process, and that it can survive. One that is ignored stays ignored, so that a
-/// command under `nohup` outlives its terminal.
-const OTHERS: [c_int; 9] = [SIGHUP, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGXCPU, SIGXFSZ];
+use crate::platform::{STOP_SIGNALS, other_ending_signals};
 
 /// Waits for a signal that ends the command. Fails unless it is a request to stop. The handlers are installed
 /// by this call, before the future is polled.
 pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
-    let numbers = STOPS.into_iter().chain(OTHERS.into_iter().filter(|number| !platform::is_ignored(*number)));
+    let numbers = STOP_SIGNALS.into_iter().chain(other_ending_signals());
     let signals: Result<Vec<_>, _> = numbers.map(|number| signal(SignalKind::from_raw(number))).collect();
     async move {
         let mut signals = signals.map_err(|error| format!("signals cannot be received: {error}"))?;
         let (_, at, _) = select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
-        if at < STOPS.len() { Ok(()) } else { Err("interrupted".to_owned()) }
+        if at < STOP_SIGNALS.len() { Ok(()) } else { Err("interrupted".to_owned()) }
     }
 }
 

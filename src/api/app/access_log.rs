@@ -7,13 +7,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use axum::response::Response;
 use http::{Method, StatusCode};
 
 use crate::api::access::{Principal, RateLimit};
+use crate::api::log_detail::Detail;
 use crate::api::routes::Found;
 use crate::config::{AccessLogLevel, Config};
-use crate::conversation::ConversationId;
 use crate::logging::ACCESS_TARGET;
 
 /// The rate limit for log lines that no other limit bounds: those about requests that have no valid
@@ -30,29 +29,6 @@ pub(super) struct AccessLog {
     unbounded_lines: RateLimit,
     /// How many lines `unbounded_lines` has dropped since the last line was written.
     dropped: AtomicU64,
-}
-
-/// What a handler tells the access log about a successful response.
-#[derive(Clone)]
-pub(in crate::api) enum Detail {
-    /// The request has begun the erasure or the redaction with this number.
-    Erasure(u64),
-    /// The conversation was copied from this one.
-    ForkOf(ConversationId),
-    /// The handler has not looked the conversation up, so it may have been erased.
-    Unchecked,
-}
-
-impl Detail {
-    pub(in crate::api) fn on(self, mut response: Response) -> Response {
-        response.extensions_mut().insert(self);
-        response
-    }
-
-    /// Whether logs and traces, which outlive an erasure, must leave out the conversation's ID.
-    pub(super) fn hides_id(&self) -> bool {
-        !matches!(self, Detail::ForkOf(_))
-    }
 }
 
 /// A request whose response is ready to be sent.

@@ -13,11 +13,12 @@ use futures_util::FutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::{Layer, ServiceExt, service_fn};
 
-use super::access_log::{Detail, Served};
+use super::access_log::Served;
 use super::request_ids::REQUEST_ID;
 use super::{App, leader_hint, reply_status};
 use crate::api::access::until_revoked;
 use crate::api::error::{ApiError, render};
+use crate::api::log_detail::Detail;
 use crate::api::routes::Class;
 use crate::api::transport::admission::{Admission, hold_until_sent};
 use crate::api::transport::compress::{compress, is_nearby};

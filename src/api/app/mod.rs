@@ -2,7 +2,7 @@
 //!
 //! `middleware` has what happens around every handler.
 
-pub(super) mod access_log;
+mod access_log;
 mod admission_control;
 mod leader_hint;
 mod middleware;

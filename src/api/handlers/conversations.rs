@@ -7,9 +7,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::shared_copy;
-use crate::api::app::access_log::Detail;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
+use crate::api::log_detail::Detail;
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;

@@ -10,11 +10,11 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params, VersionInBody};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
-use crate::api::replies::Writer;
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
+use crate::api::wire::writer::Writer;
 use crate::conversation::{
     Action, ConversationId, EventId, Outcome, QueuePage, QueueRejection, QueueState, Queued, Rejection,
     ReplyId, TakeQueued, Write, Written,

@@ -9,9 +9,9 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::app::access_log::Detail;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
+use crate::api::log_detail::Detail;
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::query::{FromQuery, Query};

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::format_named;
 use crate::api::body_parser::BodyParser;
 use crate::api::wire::request::{self, BATCH_MAX};
+use crate::api::wire::writer::format_named;
 use crate::conversation::{ReplyStatus, Write};
 use crate::formats::intake::Message;
 use crate::formats::reply::{Assembly, Progress, ReplyFormat, Signal};

@@ -20,7 +20,6 @@ use utoipa::ToSchema;
 
 use super::assembler::{error_signal, report_of_failure};
 use super::write::commit;
-use super::writer::Writer;
 use super::{ReplyName, read};
 use crate::api::body_parser::Counter;
 use crate::api::error::ApiError;
@@ -34,6 +33,7 @@ use crate::api::transport::admission::hold_until_sent;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::Begin;
 use crate::api::wire::response;
+use crate::api::wire::writer::Writer;
 use crate::conversation::{
     BeginReply, ConversationId, DEFAULT_TOKEN_BUDGET, EndReply, Guard, Policy, Put, ReplyInfo, Write,
 };

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use crate::api::error::ApiError;
 use crate::api::wire::query::Query;
+use crate::api::wire::writer::format_named;
 use crate::conversation::ReplyInfo;
 use crate::formats::reply::{Attempts, ReplyFormat};
 use crate::formats::view::View;
@@ -29,7 +30,7 @@ impl Lens {
     }
 
     pub(crate) fn on(self, reply: &ReplyInfo) -> Focus {
-        Focus { lens: self, written: super::format_named(&reply.format) }
+        Focus { lens: self, written: format_named(&reply.format) }
     }
 }
 

@@ -15,7 +15,6 @@ pub(super) mod read;
 pub(super) mod replay;
 pub(super) mod stop;
 pub(super) mod write;
-mod writer;
 
 use std::time::Duration;
 
@@ -24,11 +23,9 @@ use http::request::Parts as Head;
 
 pub(super) use self::assembler::MessageAssembler;
 pub(super) use self::lens::Lens;
-pub(super) use self::writer::Writer;
 use super::error::ApiError;
 use super::scope::Scope;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo};
-use crate::formats::reply::ReplyFormat;
 use crate::shards::ReadOptions;
 
 /// Stands for the newest open reply in the path of a stream.
@@ -54,9 +51,4 @@ impl FromRequestParts<Scope> for ReplyName {
 async fn find(scope: &Scope, id: &ConversationId, reply: &ReplyId) -> Result<ReplyInfo, ApiError> {
     let page = scope.shards().reply(id, reply, None, ReadOptions::default()).await?;
     page.ok_or(ApiError::NotFound)?.replies.pop().ok_or(ApiError::NoSuchReply)
-}
-
-/// Parses a reply's stored format. A format that only a later release knows is relayed like `json`.
-fn format_named(name: &str) -> ReplyFormat {
-    ReplyFormat::parse(name).unwrap_or(ReplyFormat::Json)
 }

@@ -9,13 +9,14 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use utoipa::ToSchema;
 
-use super::{RETRY_PAUSE, ReplyName, find, format_named};
+use super::{RETRY_PAUSE, ReplyName, find};
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::query::Wait;
 use crate::api::wire::response;
+use crate::api::wire::writer::format_named;
 use crate::conversation::{ConversationId, QueueState, ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::formats::Format;
 use crate::formats::original::Original;

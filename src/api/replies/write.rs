@@ -11,7 +11,6 @@ use utoipa::ToSchema;
 
 use super::assembler::{error_signal, note_with_receipt, report_of_failure};
 use super::ending::Ending;
-use super::writer::Writer;
 use super::{ReplyName, find, pipe, read};
 use crate::api::body_parser::Counter;
 use crate::api::error::ApiError;
@@ -23,6 +22,7 @@ use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::request::{self, End};
 use crate::api::wire::response;
+use crate::api::wire::writer::Writer;
 use crate::conversation::{ConversationId, EndReply, Guard, ReplyId, ReplyStatus, Write};
 use crate::formats::receipt::in_chunk;
 use crate::formats::reply::Signal;

@@ -13,3 +13,4 @@ pub(crate) mod shape;
 pub(crate) mod template;
 pub(crate) mod time;
 pub(crate) mod viewed;
+pub(crate) mod writer;

@@ -12,12 +12,12 @@ use crate::formats::reply::ReplyFormat;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Writer {
     pub(crate) number: u64,
-    pub(super) format: ReplyFormat,
+    pub(crate) format: ReplyFormat,
 }
 
 impl Writer {
-    pub(super) fn of(reply: &ReplyInfo) -> Writer {
-        Writer { number: reply.writer, format: super::format_named(&reply.format) }
+    pub(crate) fn of(reply: &ReplyInfo) -> Writer {
+        Writer { number: reply.writer, format: format_named(&reply.format) }
     }
 
     fn parse(text: &str) -> Option<Writer> {
@@ -27,6 +27,11 @@ impl Writer {
             format: ReplyFormat::from_tag(both as u8 & 0xf)?,
         })
     }
+}
+
+/// Parses a reply's stored format. A format that only a later release knows is relayed like `json`.
+pub(crate) fn format_named(name: &str) -> ReplyFormat {
+    ReplyFormat::parse(name).unwrap_or(ReplyFormat::Json)
 }
 
 impl fmt::Display for Writer {
