@@ -260,6 +260,12 @@ impl<'a> Run<'a> {
         let first = batch.lines[0];
         let last = batch.lines[batch.lines.len() - 1];
         let why = match &error {
+            // The fault is in the settings, which are on none of these lines.
+            ClientError::Rejected { status: 400, said, .. }
+                if self.create.is_some() && rejected_event(said).is_none() =>
+            {
+                Some(said.clone())
+            }
             ClientError::Rejected { said, .. } => rejected_event(said).and_then(|(index, why)| {
                 let line = batch.lines.get(index)?;
                 Some(
