@@ -26,6 +26,7 @@ export function callsView({ root, id, place, read, latest }) {
   /** The seqs that the chart covers. */
   let [from, to] = [];
   let press = () => {};
+  /** The reply that is shown. */
   let chosen;
   let drawn;
 
@@ -39,11 +40,10 @@ export function callsView({ root, id, place, read, latest }) {
   }
 
   /** Shows a reply: its last step if that is recorded, unless `wantsFirst`. */
-  async function choose(at, wantsFirst = false) {
-    const choice = (chosen = {});
+  async function show(at, wantsFirst) {
+    const choice = (chosen = { at, wantsFirst });
     const call = calls.find(({ seqs }) => seqs.includes(at));
     press(calls.indexOf(call));
-    place.keep({ seq: at, step: wantsFirst ? "first" : null });
     const reply = await read(`/events/${at}`);
     const steps = stepsOf(reply);
     const isLast = Boolean(steps.hasLast) && !wantsFirst;
@@ -65,6 +65,12 @@ export function callsView({ root, id, place, read, latest }) {
     await searched;
   }
 
+  /** Shows a reply, and returns to it after a reload. */
+  function choose(at, wantsFirst = false) {
+    place.keep({ seq: at, step: wantsFirst ? "first" : null });
+    return show(at, wantsFirst);
+  }
+
   /** Draws the calls at one end of a range of seqs, and shows the reply `at`, or else the newest of them. */
   async function draw(bounds, at, wantsFirst) {
     const isBackwards = bounds.from_seq === undefined;
@@ -84,7 +90,9 @@ export function callsView({ root, id, place, read, latest }) {
       bars?.element ?? h("p", { class: "muted" }, `No reply within #${range(from, to)} has recorded its request.`),
     );
     drawPagers();
-    if (at ?? calls.at(-1)) await choose(at ?? calls.at(-1).seq, wantsFirst);
+    // Until the reader moves, the tab opens at whichever reply is the newest.
+    const hasMoved = Object.keys(bounds).length > 0;
+    if (at ?? calls.at(-1)) await (hasMoved ? choose : show)(at ?? calls.at(-1).seq, wantsFirst);
     // Only the chart scrolls to its chosen bar. On a phone, scrolling the page would hide the answer.
     const bar = picker.querySelector("[aria-pressed=true]");
     const plot = bar?.closest(".plot");
@@ -106,7 +114,7 @@ export function callsView({ root, id, place, read, latest }) {
     const wantsFirst = params.step === "first";
     try {
       if (from === undefined) await draw(seq > 0 ? { to_seq: seq + EVENTS_AFTER } : {}, seq || undefined, wantsFirst);
-      else if (seq > 0 && isEdited) await choose(seq, wantsFirst);
+      else if (chosen && isEdited) await show(chosen.at, chosen.wantsFirst);
       drawPagers();
     } catch (error) {
       fail(error);
