@@ -433,3 +433,16 @@ async fn a_redaction_reaches_the_recall_results_that_quote_the_message() {
     assert_eq!(Vec::from_iter(with_secret.map(|it| &it["seq"])), [12, 23]);
     assert!(log["events"][9].to_string().contains("Hello"), "another message's quote stays");
 }
+
+#[tokio::test]
+async fn a_summary_is_stale_once_its_task_is_redacted() {
+    let client = Client::shared();
+    let id = chat_with_secret(&client).await;
+    redact(&client, &format!("{id}/events/3")).await;
+    let store = async |from_seq: u64| {
+        let summary = json!({"from_seq": from_seq, "to_seq": 6, "read_version": 6, "summary": "So far."});
+        client.send(Method::POST, &format!("{id}/compact"), summary).await
+    };
+    store(4).await.fails(409, "stale_summary");
+    store(5).await.expect(200);
+}

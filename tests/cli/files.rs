@@ -400,6 +400,19 @@ fn an_import_brings_back_nothing_that_was_erased_or_rewound() {
 }
 
 #[test]
+fn an_import_brings_back_no_summary_that_a_redaction_has_ended() {
+    let desk = Desk::new();
+    fed(desk.run(&["append", "a", "--create", "--ndjson"]), lines(4).join("\n"));
+    fed(desk.run(&["compact", "a", "--to", "2"]), "They have my passport.");
+    let export = succeeds(&mut desk.run(&["export", "a"]));
+    assert!(export.contains("passport"));
+    succeeds(&mut desk.run(&["erase", "a", "--event", "1"]));
+    let output = desk.run(&["import"]).arg(desk.file(export)).output().unwrap();
+    assert!(output.status.success() && text(&output.stderr).contains("without the export's summary"));
+    assert!(!succeeds(&mut desk.run(&["export", "a"])).contains("passport"));
+}
+
+#[test]
 fn digits_that_name_two_messages_redact_neither() {
     let desk = Desk::new();
     let row = |id| format!(r#"{{"id":"{id}","role":"user","content":"text {id}"}}"#);

@@ -22,7 +22,10 @@ use crate::conversation::{
     RelationKind, RoleKind, SummaryDraft, Written,
 };
 use crate::formats::json::{get_field, string};
-use crate::shards::{EventsQuery, ReadError, ReadOptions};
+use crate::shards::{EventsQuery, ReadError, ReadOptions, StreamedVersion};
+
+/// How much of the history one read of the changes since `read_version` returns.
+const CHANGES_BYTES: u64 = 1 << 20;
 
 #[derive(Serialize, ToSchema)]
 struct Compacted {
@@ -42,6 +45,7 @@ pub(crate) async fn compact(
     let body = returned::with_files(&scope, &id, body, Purpose::Store).await?;
     let matched = conditions.expected_version(&scope, &id).await?;
     let compaction = parse(&scope, &body, one_bytes_max, conditions, matched).await?;
+    compaction.check_task(&scope, &id).await?;
     // A copy of a log repeats its compactions as they were recorded.
     let removal = if is_for_copy { None } else { compaction.remove_versions(&scope, &id).await? };
     let outcome = match removal {
@@ -103,6 +107,28 @@ async fn parse(
 }
 
 impl Compaction {
+    /// Fails if the message before the range was redacted since the summariser read it, because a summary
+    /// input quotes it as the task. The range itself is checked when the compaction is applied.
+    async fn check_task(&self, scope: &Scope, id: &ConversationId) -> Result<(), ApiError> {
+        let (Some(from_seq @ 2..), Some(mut version)) = (self.range.from, self.options.read_version) else {
+            return Ok(());
+        };
+        let current = scope.revision(id).await?.map_or(0, |revision| revision.version);
+        while version < current {
+            let page = scope.shards().changes(id, version, CHANGES_BYTES).await?;
+            // An erasure makes the summary stale too, which the compaction itself reports.
+            let Some(page) = page.filter(|page| page.first_version <= version) else { break };
+            for change in &page.changes {
+                if matches!(change, StreamedVersion::Redacted { seq, .. } if seq + 1 == from_seq) {
+                    return Err(ApiError::StaleSummary);
+                }
+            }
+            let Some(last) = page.changes.last() else { break };
+            version = last.version();
+        }
+        Ok(())
+    }
+
     /// Removes the range from its branches, if the request has no summary and all events in the range are
     /// rewound. A compaction would not affect such events. Returns `None` in any other case.
     async fn remove_versions(&self, scope: &Scope, id: &ConversationId) -> Result<Option<Outcome>, ApiError> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_21};
 use super::replies::{EndReply, ReplyStep};
 use super::write::Write;
-use crate::fork::FillPart;
+use crate::fork::{Fill, FillPart};
 use crate::messages::hints::Receipt;
 use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
@@ -281,6 +281,7 @@ impl Action {
         match self {
             Action::StopTurn | Action::Redact { ends_summaries: true, .. } => PROTOCOL_21,
             Action::Retain(Some(period)) if !period.keys.is_empty() => PROTOCOL_21,
+            Action::Fill(Fill { part: FillPart::Redacted { ends_summaries: true, .. }, .. }) => PROTOCOL_21,
             Action::BeginReply(begin) if begin.write.is_some() => PROTOCOL_21,
             Action::Restore(piece) if piece.versions.iter().any(needs_protocol_21) => PROTOCOL_21,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its

@@ -112,11 +112,11 @@ impl ChangeTo<'_> {
                 let replaced_events = self.locate_bodies(*first_seq)?;
                 (Uncopied { bodies_before: *first_seq, ..before }, Effects { replaced_events, ..unchanged })
             }
-            FillPart::Redacted { version, seq, placeholder }
+            FillPart::Redacted { version, seq, placeholder, ends_summaries }
                 if *version > before.erased_after && before.records_before == 1 =>
             {
                 // The source reports a redaction for each copy too, so only this instance is redacted.
-                let effects = self.redact(*seq, &[*seq], placeholder, false)?;
+                let effects = self.redact(*seq, &[*seq], placeholder, *ends_summaries)?;
                 (Uncopied { erased_after: *version, ..before }, effects)
             }
             _ => return Ok(unchanged),

@@ -167,6 +167,7 @@ const NOTHING: u8 = 0;
 const RECORDS: u8 = 1;
 const BODIES: u8 = 2;
 const ERASED: u8 = 3;
+const ERASED_WITH_SUMMARIES: u8 = 4;
 
 impl Fill {
     pub(crate) fn write_to(&self, out: &mut Writer) {
@@ -182,8 +183,8 @@ impl Fill {
                 out.varint(*first_seq);
                 write_bodies(out, bodies);
             }
-            FillPart::Redacted { version, seq, placeholder } => {
-                out.u8(ERASED);
+            FillPart::Redacted { version, seq, placeholder, ends_summaries } => {
+                out.u8(if *ends_summaries { ERASED_WITH_SUMMARIES } else { ERASED });
                 out.varint(*version);
                 out.varint(*seq);
                 write_messages(out, std::slice::from_ref(placeholder));
@@ -203,7 +204,8 @@ impl Fill {
             BODIES => {
                 FillPart::Bodies { first_seq: read_seq(input)?, bodies: read_bodies(input, base, locations)? }
             }
-            ERASED => FillPart::Redacted {
+            tag @ (ERASED | ERASED_WITH_SUMMARIES) => FillPart::Redacted {
+                ends_summaries: tag == ERASED_WITH_SUMMARIES,
                 version: input.varint()?,
                 seq: read_seq(input)?,
                 placeholder: read_one_message(input, base, locations)?,

@@ -121,7 +121,7 @@ pub enum FillPart {
     /// The bodies of events from `first_seq` on. A body is empty if a newer instance of its message has it.
     Bodies { first_seq: u64, bodies: Vec<Bytes> },
     /// An event that this version of the source has redacted, and its placeholder.
-    Redacted { version: u64, seq: u64, placeholder: NewMessage },
+    Redacted { version: u64, seq: u64, placeholder: NewMessage, ends_summaries: bool },
 }
 
 /// What a conversation knows of consecutive events, without their bodies.

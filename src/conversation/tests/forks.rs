@@ -150,7 +150,12 @@ fn next_part(source: &Harness, messages: &[NewMessage], at_seq: u64, uncopied: U
     }
     let redacted = source.current().next_erased(&source.id, &source.store, erased_after, at_seq);
     if let Some((version, seq)) = redacted.unwrap() {
-        return FillPart::Redacted { version, seq, placeholder: messages[seq as usize - 1].clone() };
+        return FillPart::Redacted {
+            version,
+            seq,
+            placeholder: messages[seq as usize - 1].clone(),
+            ends_summaries: true,
+        };
     }
     let first_seq = bodies_before.saturating_sub(150).max(1);
     let messages = &messages[first_seq as usize - 1..bodies_before as usize - 1];
@@ -274,7 +279,8 @@ proptest! {
             }
             let part = next_part(&source, &messages, at_seq, uncopied);
             if let FillPart::Redacted { seq, placeholder, .. } = &part {
-                copy.apply(Action::Redact { seq: *seq, placeholder: placeholder.clone(), at_version: None, ends_summaries: false });
+                let placeholder = placeholder.clone();
+                copy.apply(Action::Redact { seq: *seq, placeholder, at_version: None, ends_summaries: true });
             }
             uncopied = fill(&mut fork, &from, &part);
         }
@@ -480,9 +486,11 @@ fn a_redaction_in_the_source_during_the_copy_reaches_the_fork() {
     let (mut source, mut messages) = long(900);
     let mut fork = Harness { id: id("fork"), ..Harness::new() };
     redact(&mut source, &mut messages, 7);
+    source.apply(Action::summarise(CompactRange { from: Some(1), to: Some(6) }, vec![text(1)], None, None));
     let begun = fork_of(&source, &messages, 800);
     let from = begun.source.clone();
     fork.apply(Action::Fork(Box::new(begun)));
+    assert_eq!(fork.current().summaries().len(), 1);
     // The fork does not have the record of the first one yet, and the last one is none of its events.
     for seq in [5, 700, 850] {
         redact(&mut source, &mut messages, seq);
@@ -500,6 +508,7 @@ fn a_redaction_in_the_source_during_the_copy_reaches_the_fork() {
     let events = plan_events(fork.current(), &fork.id, &fork.store, &ALL).unwrap();
     assert!(events.iter().all(|event| event.location.is_of(&messages[event.seq as usize - 1].body)));
     assert!(events.len() == 800 && events.iter().all(|event| event.location.is_local()));
+    assert!(fork.current().summaries().is_empty(), "the summary may repeat event 5");
     assert!(matches!(fork.apply(again), Outcome::Redacted { .. }));
 }
 

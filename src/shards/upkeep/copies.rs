@@ -26,8 +26,8 @@ use tracing::warn;
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, Conversation, ConversationId, Due, EVENT_RUN, EventRange, EventRef, Fill, FillPart, ForkPin,
-    ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied,
-    plan_events,
+    ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, PROTOCOL_21, Records, Rejection,
+    Uncopied, plan_events,
 };
 use crate::formats::redacted::placeholder;
 use crate::logging::Retried;
@@ -287,7 +287,12 @@ impl Shards {
         let placeholder = body.and_then(placeholder);
         let placeholder =
             placeholder.ok_or_else(|| ReadError::Internal(format!("event {seq} cannot be read")))?;
-        Ok(FillPart::Redacted { version, seq, placeholder })
+        Ok(FillPart::Redacted {
+            version,
+            seq,
+            placeholder,
+            ends_summaries: self.requires_protocol(PROTOCOL_21),
+        })
     }
 
     fn store_of(&self, id: &ConversationId) -> Result<Arc<GroupStore>, Unavailable> {

@@ -51,9 +51,9 @@ pub(super) struct Target<'a> {
     has_own_rewinds: bool,
     /// Whether it was changed here after the export.
     is_newer: bool,
-    /// Whether the conversation has redactions that the file does not. A summary from the file could bring
-    /// back the redacted text.
-    has_own_redactions: bool,
+    /// The events that are redacted here, but not in the file. A summary from the file could bring back their
+    /// text.
+    own_redactions: BTreeSet<u64>,
     done: Imported,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Target<'a> {
             rewound_in_file: Gaps::default(),
             has_own_rewinds,
             is_newer: begun.is_newer,
-            has_own_redactions: !own_redactions.is_empty(),
+            own_redactions,
             done: Imported::default(),
         })
     }
@@ -206,7 +206,7 @@ impl<'a> Target<'a> {
             let has_more = self.rewound.at_or_after(had.from_seq) < first
                 || last < self.rewound.at_or_before(had.to_seq);
             // The same messages may have been summarised again, on either side.
-            has_more || self.is_newer || self.has_own_redactions || texts(had) == texts(wanted)
+            has_more || self.is_newer || !self.own_redactions.is_empty() || texts(had) == texts(wanted)
         })
     }
 
@@ -218,6 +218,11 @@ impl<'a> Target<'a> {
     }
 
     async fn summarise(&mut self, edit: &Edit) -> Result<(), ClientError> {
+        // A summary may also quote the message before its range, as the task.
+        if self.own_redactions.iter().any(|seq| (edit.from_seq..=edit.to_seq + 1).contains(&(seq + 1))) {
+            self.keep_without(edit);
+            return Ok(());
+        }
         match self.compact(edit, "").await {
             // The file's summary would cut through a summary that was made in this conversation.
             Err(ClientError::Rejected { status: 400, .. }) if edit.from_seq <= self.had_events => {

@@ -95,7 +95,15 @@ pub(super) fn commands_of_generations() -> Vec<(&'static str, Command)> {
         ("fill_nothing", filled(FillPart::Nothing)),
         ("fill_records", filled(FillPart::Records(records()))),
         ("fill_bodies", filled(FillPart::Bodies { first_seq: 129, bodies: vec![tool_message().body] })),
-        ("fill_erased", filled(FillPart::Redacted { version: 305, seq: 129, placeholder: text(5) })),
+        (
+            "fill_erased",
+            filled(FillPart::Redacted {
+                version: 305,
+                seq: 129,
+                placeholder: text(5),
+                ends_summaries: false,
+            }),
+        ),
         ("lend_by_loan", command(Action::Pin { fork: ForkRef::In(7), at_seq: 129 })),
         ("repay_by_loan", command(Action::Unpin(numbered_pin()))),
         ("fork_by_loan", command(Action::Fork(Box::new(Fork { source: source_by_pin(), ..fork() })))),
@@ -332,13 +340,14 @@ fn commands_with_latest_clock() -> [(&'static str, Command); 2] {
     [("with_latest_clock", with_clock), ("erase_of_protocol_18", identifying)]
 }
 
-fn commands_of_protocol_21() -> [(&'static str, Command); 6] {
+fn commands_of_protocol_21() -> [(&'static str, Command); 7] {
     let guard = Guard { since: Some(300), transcript: Some(305), ..Guard::default() };
     let write = Write { close: false, metadata: None, rewind_to: Some(3), ..written() };
     let begin = crate::tests::queue::beginning(&ReplyId::parse("r").unwrap(), Some(write));
     let restoring = |change| {
         command(Action::Restore(Restore { versions: vec![RestoredVersion::Change(change)], ..restored() }))
     };
+    let part = FillPart::Redacted { version: 305, seq: 129, placeholder: text(5), ends_summaries: true };
     let redact =
         Action::Redact { seq: 300, placeholder: text(5), at_version: Some(305), ends_summaries: true };
     [
@@ -346,6 +355,7 @@ fn commands_of_protocol_21() -> [(&'static str, Command); 6] {
         ("write_and_begin_reply", command(begin)),
         ("stop_turn", command(Action::StopTurn)),
         ("restore_stopped_turn", restoring(ChangeKind::Queue(QueueChange::Stopped))),
+        ("fill_with_summaries", filled(part)),
         ("redact_with_summaries", command(redact)),
         ("restore_ended_summary", restoring(ChangeKind::EndedSummary)),
     ]

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::super::generate::{Op, history};
+use super::super::model::ModelItem;
 use super::Pair;
 use crate::{Fate, Manifest, ManifestBase, Segment, WindowQuery};
 
@@ -20,11 +21,11 @@ proptest! {
             let base = ManifestBase::at(conversation, &chat.id, &chat.store, None, true).unwrap();
             let plan = chat.window(&WindowQuery { explain: true, for_request, ..WindowQuery::default() }).unwrap();
             if let Some(base) = base.filter(|_| plan.receipt.is_some()) {
-                recorded.push((Manifest::of(&plan, &base, None), plan));
+                recorded.push((Manifest::of(&plan, &base, None), plan, pair.model.items.clone()));
             }
         }
         let chat = &pair.real;
-        for (manifest, plan) in recorded {
+        for (manifest, plan, items) in recorded {
             let resolved = manifest.resolve(chat.current(), &chat.id, &chat.store).unwrap().unwrap();
             prop_assert!(resolved.ranges.iter().all(|(.., fate)| *fate != Fate::Unknown), "{:?}", resolved.ranges);
             let sent = resolved.ranges.iter().filter(|(.., fate)| matches!(fate, Fate::Sent(_)));
@@ -35,7 +36,17 @@ proptest! {
             );
             let found = resolved.summaries.iter().map(|it| Segment::Summary { from_seq: it.from_seq, to_seq: it.to_seq });
             let summaries = plan.segments.iter().copied().filter(|it| matches!(it, Segment::Summary { .. }));
-            prop_assert_eq!(Vec::from_iter(found), Vec::from_iter(summaries));
+            let found = Vec::from_iter(found);
+            let was_ended = |segment: &Segment| {
+                items.iter().zip(&pair.model.items).any(|change| match change {
+                    (&ModelItem::Compaction { from, to, .. }, ModelItem::EndedSummary) => {
+                        *segment == Segment::Summary { from_seq: from, to_seq: to }
+                    }
+                    _ => false,
+                })
+            };
+            let kept = Vec::from_iter(summaries.filter(|it| found.contains(it) || !was_ended(it)));
+            prop_assert_eq!(found, kept);
         }
     }
 }
