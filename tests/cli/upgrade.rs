@@ -34,15 +34,14 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     let view = client.get("/v1/cluster").await.expect(200).json;
     assert_eq!(view["upgrade"], json!({"final_at": null, "waits_for": [], "held_by": ["only"]}));
     assert_eq!(view["nodes"][0]["protocol"][1], previous, "so nothing can require the new version");
-    // The last release cannot read a retention period.
+    // The last release cannot read the stop of a turn.
     client.create("chat").await;
-    let period = json!({"seconds": 86_400, "grace_seconds": 86_400});
-    let retain = async || client.put("/v1/conversations/chat/retention", &period).await;
-    assert!(retain().await.fails(503, "unavailable").contains("finish the upgrade"));
+    let stop = async || client.post("/v1/conversations/chat/replies/current/stop", &json!({})).await;
+    assert!(stop().await.fails(503, "unavailable").contains("finish the upgrade"));
 
     succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
     assert!(!status(&server).contains("The upgrade"));
-    retain().await.expect(200);
+    stop().await.expect(200);
     assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
 }
 

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use fastpaca::peer::PROTOCOLS;
 use serde_json::Value;
 use support::cluster::{Cluster, Shape};
 use support::until;
@@ -11,12 +10,10 @@ use tokio::time::sleep;
 
 use crate::ONE_AT_A_TIME;
 use crate::disaster::succeeds;
-use crate::fault::{Versions, led_by, node_of, speak};
+use crate::fault::{led_by, node_of};
 
 /// The group of the cluster state.
 const META_GROUP: u16 = 256;
-/// The protocol versions of the last release.
-const LAST_RELEASE: Versions = (PROTOCOLS.0, PROTOCOLS.0);
 
 /// How many groups a node leads, including the meta group. `None` unless all groups have a leader.
 pub(crate) fn led(view: &Value, name: &str) -> Option<usize> {
@@ -26,13 +23,6 @@ pub(crate) fn led(view: &Value, name: &str) -> Option<usize> {
 
 fn reason<'a>(view: &'a Value, name: &str) -> Option<&'a str> {
     node_of(view, name)?["demotion"]["reason"].as_str()
-}
-
-fn restart_speaking(cluster: &mut Cluster, node: usize, versions: Versions) {
-    cluster.terminate(node);
-    speak(cluster, node, versions);
-    cluster.spawn(node);
-    cluster.wait_ready();
 }
 
 /// Returns the leader of the meta group, and its name.
@@ -50,7 +40,6 @@ async fn meta_leader(cluster: &Cluster) -> (usize, String) {
 async fn an_operator_demotes_a_node_which_stays_ready_and_remains_the_last_heir() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::prepare(Shape::of(3), 0).expect("loopback needs nothing special");
-    speak(&mut cluster, 0, LAST_RELEASE);
     cluster.start_all();
     cluster.wait_ready();
 
@@ -66,10 +55,11 @@ async fn an_operator_demotes_a_node_which_stays_ready_and_remains_the_last_heir(
     assert_eq!(client.metric(r#"fastpaca_demoted{reason="operator"}"#).await, 1.0);
     let status = succeeds(&cluster, second, &["cluster", "status"]);
     assert!(status.contains(&format!("{name}: demoted since 20")), "{status}");
-    assert!(!cluster.view().await.unwrap()["upgrade"].is_null(), "the upgrade is not final");
 
     // The demotion survives a restart, and the node still counts for a majority.
-    restart_speaking(&mut cluster, node, PROTOCOLS);
+    cluster.terminate(node);
+    cluster.spawn(node);
+    cluster.wait_ready();
     cluster.kill(third);
     let survivor = cluster.members[second].name.clone();
     cluster.wait_view("led by the survivor", |view| led(view, &survivor) == Some(257)).await;
