@@ -215,7 +215,8 @@ impl Eraser {
         Ok(copy.is_none() && last > after)
     }
 
-    /// Replaces the rows of a redacted message, and of the summaries that it has ended, with those from the log.
+    /// Replaces the rows of a redacted message, and of the summaries that it has ended, with those from the
+    /// log.
     async fn replace_event(&self, cluster: u128, event: &Doomed) -> Result<(), GapError> {
         let Ok(id) = ConversationId::parse(&event.id) else { return Ok(()) };
         let Some(page) = self.shards.event_version(&id, event.erased.seq).await? else {

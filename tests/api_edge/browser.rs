@@ -131,7 +131,8 @@ impl Browser {
             }
             "Log.entryAdded" if params["entry"]["level"] == "error" => {
                 let entry = params["entry"].to_string();
-                // Other tests may erase a listed conversation before the page has read it or its last message.
+                // Other tests may erase a listed conversation before the page has read it or its last
+                // message.
                 let is_of_row = ["?consistency=local\"", "/events?order=desc&limit=1&"];
                 if !(entry.contains("status of 404") && is_of_row.iter().any(|url| entry.contains(url))) {
                     self.complaints.push(entry);

@@ -20,8 +20,8 @@ pub(crate) struct Error {
     /// after a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unknown_base: Option<bool>,
-    /// With `moved_on` after `if_transcript`: false if nothing has left the transcript, so that a tool's result
-    /// still has its call. True if something was rewound, removed or redacted, or if that is unknown.
+    /// With `moved_on` after `if_transcript`: false if nothing has left the transcript, so that a tool's
+    /// result still has its call. True if something was rewound, removed or redacted, or if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewritten: Option<bool>,
     /// With `invalid_range`: the summary that the range would cut through, or the range that was rewound

@@ -203,7 +203,8 @@ impl Redacting<'_> {
     }
 
     /// Finds the events that must be redacted along with `seq`, and its original. Also returns whether the
-    /// whole log could be searched: if the archive is down, the events that were found must still be redacted.
+    /// whole log could be searched: if the archive is down, the events that were found must still be
+    /// redacted.
     async fn forms_of(
         &self,
         name: &EventName,
@@ -234,8 +235,8 @@ impl Redacting<'_> {
         Ok((forms, searched))
     }
 
-    /// Reads the log from `seq` on, and redacts the results that quote a redacted message. Returns their seqs,
-    /// and those of the events that have other parts too.
+    /// Reads the log from `seq` on, and redacts the results that quote a redacted message. Returns their
+    /// seqs, and those of the events that have other parts too.
     async fn quotes_from(&mut self, mut seq: u64) -> Result<(Vec<u64>, Vec<u64>), ApiError> {
         let mut quotes = Quotes::default();
         let (mut redacted, mut kept) = (Vec::new(), Vec::new());

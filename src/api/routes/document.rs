@@ -54,8 +54,8 @@ fn open(json: &mut Value) {
     }
 }
 
-/// Names the values of each enum after it. Go's generator declares all of them as constants of one package, so
-/// a value that two enums share would not compile.
+/// Names the values of each enum after it. Go's generator declares all of them as constants of one package,
+/// so a value that two enums share would not compile.
 fn name_constants(schemas: &mut Value) {
     for (name, schema) in schemas.as_object_mut().into_iter().flatten() {
         let Some(values) = schema.get("enum").and_then(Value::as_array) else { continue };

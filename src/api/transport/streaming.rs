@@ -22,8 +22,8 @@ pub(crate) fn event_stream(events: Body) -> Response {
     response
 }
 
-/// Python's `splitlines`, and with it `requests`, also ends a line at these characters. They occur only inside
-/// JSON strings, where an escape means the same.
+/// Python's `splitlines`, and with it `requests`, also ends a line at these characters. They occur only
+/// inside JSON strings, where an escape means the same.
 fn escape_separators(mut events: Bytes) -> Bytes {
     for (separator, escape) in [("\u{85}", r"\u0085"), ("\u{2028}", r"\u2028"), ("\u{2029}", r"\u2029")] {
         if memmem::find(&events, separator.as_bytes()).is_some()

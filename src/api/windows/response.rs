@@ -112,8 +112,8 @@ impl WindowResponse {
         json
     }
 
-    /// Replaces a range of the JSON that lies outside all sections. `edit` gets the JSON with a number in place
-    /// of each section's entries, so an edit costs the same however long the window is.
+    /// Replaces a range of the JSON that lies outside all sections. `edit` gets the JSON with a number in
+    /// place of each section's entries, so an edit costs the same however long the window is.
     pub(super) fn edited(self, edit: impl FnOnce(&str) -> (Range<usize>, String)) -> WindowResponse {
         const PLACEHOLDER: &str = "0";
         let (mut range, with) = edit(&String::from_utf8_lossy(&self.with_sections_as(PLACEHOLDER)));

@@ -89,8 +89,8 @@ pub enum QueueChange {
     /// not know that no reply is due. Streams do not report it as a change of the queue, but as
     /// `StreamedVersion::Settings`.
     Answered,
-    /// The turn was stopped while tool calls awaited their results. The queue waits for those calls no longer.
-    /// Streams report it as they do `Answered`. Added in peer protocol 21.
+    /// The turn was stopped while tool calls awaited their results. The queue waits for those calls no
+    /// longer. Streams report it as they do `Answered`. Added in peer protocol 21.
     Stopped,
 }
 

@@ -35,7 +35,8 @@ pub struct HistoryPage {
     pub versions: Vec<StoredVersion>,
     /// Earlier events that these versions redact, in their redacted form.
     pub redacted: Vec<StoredVersion>,
-    /// The versions of all summaries that redactions have ended, if this page has a redaction or such a version.
+    /// The versions of all summaries that redactions have ended, if this page has a redaction or such a
+    /// version.
     pub ended_summaries: Vec<u64>,
 }
 

@@ -13,7 +13,8 @@ use tokio::net::TcpListener;
 
 use super::operator::Operator;
 
-/// An expression for the seqs of the first and the last message that are in view in the log, such as `#3 #17`.
+/// An expression for the seqs of the first and the last message that are in view in the log, such as `#3
+/// #17`.
 const IN_VIEW: &str = "((list) => {
     const frame = list?.getBoundingClientRect();
     const isInView = ({top, bottom}) => bottom > frame.top + 5 && top < frame.bottom - 5;

@@ -23,7 +23,8 @@ const END_WITH_NOTE: u8 = 6;
 const FINISH_WITH_NOTE: u8 = 7;
 
 impl BeginReply {
-    /// What stays in the journal after the messages of the write, in order: the [`ReplyOptions`] and the first chunks.
+    /// What stays in the journal after the messages of the write, in order: the [`ReplyOptions`] and the
+    /// first chunks.
     pub fn bodies(&self) -> [Chunks; 2] {
         let estimator = self.estimator.as_deref().unwrap_or_default().as_bytes();
         [Chunks::new(&[estimator, self.metadata.as_deref().unwrap_or_default()]), Chunks::new(&self.chunks)]
