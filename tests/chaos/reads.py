@@ -23,7 +23,7 @@ def path_of(chat_id: str, rest: str = "") -> str:
 
 def path_of_listing(listing: Listing) -> str:
     label = f"&metadata.user={listing.label}" if listing.label else ""
-    return f"/v1/conversations?limit=1000&order={listing.order}{label}"
+    return f"/v1/conversations?limit=1000&status=all&order={listing.order}{label}"
 
 
 async def read_log(cluster: Cluster, node: Node, chat: Chat) -> bool:
