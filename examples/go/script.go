@@ -17,7 +17,7 @@ type script struct {
 // sent is a message of a request, whose content may be a list of parts.
 type sent struct {
 	message
-	Content any
+	Content any `json:"content"`
 }
 
 func (m sent) text() string { return fmt.Sprint(m.Content) }
