@@ -153,3 +153,21 @@ async fn the_console_works_behind_a_prefix_also_with_a_slash_at_its_end() {
     assert!(outside.is_empty(), "{outside:?}");
     assert_eq!(operator.page.complaints, [""; 0]);
 }
+
+#[tokio::test]
+async fn sent_opens_at_the_newest_reply_unless_the_reader_has_chosen_one() {
+    let Some(mut operator) = Operator::new().await else { return };
+    let bars = "[...document.querySelectorAll('.plot [aria-pressed]')].map((bar) => bar.ariaPressed).join()";
+    operator.append([user("One")]).await;
+    operator.reply().await;
+    operator.append([user("Two")]).await;
+    operator.reply().await;
+    operator.open("conversations/chat").await;
+    operator.page.click("[role=tab]", "Sent").await;
+    operator.page.until(&format!("{bars} === 'false,true'")).await;
+
+    operator.append([user("Three")]).await;
+    operator.reply().await;
+    operator.reload().await;
+    operator.page.until(&format!("{bars} === 'false,false,true'")).await;
+}
