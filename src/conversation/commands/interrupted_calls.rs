@@ -27,8 +27,9 @@ use crate::record::runs::{ChangeKind, HistoryError};
 use crate::replies::ReplyStatus;
 
 impl ChangeTo<'_> {
-    /// Stops the turn, once its proposer has stopped the open replies. While tools run, that makes a version,
-    /// so that whoever runs them fails on `if_transcript`. Their results are still accepted.
+    /// Stops the turn, once its proposer has stopped the open replies. If tools are running, this adds a
+    /// version, so that the worker's next write fails on `if_transcript`. The tools' results are still
+    /// accepted.
     pub(super) fn stop_turn(&mut self) -> Result<Effects, Stopped> {
         self.check_no_reply(None)?;
         let conversation = &mut *self.conversation;

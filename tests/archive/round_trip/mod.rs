@@ -115,7 +115,7 @@ async fn messages(client: &Client) -> Responses {
         let events = serde_json::Deserializer::from_slice(&log).into_iter::<Value>().map(Result::unwrap);
         let queue = client.get(&format!("{path}/queue")).await.json["messages"].take();
         let queue = queue.as_array().unwrap();
-        // An import queues a message anew, so it no longer waits for a call that later rounds have passed.
+        // An import queues each message again. The message joins if a later round follows the awaited call.
         let all = events.chain(queue.iter().cloned());
         messages.extend((1..).zip(all).map(|(at, it)| (format!("{path} message {at}"), kept(&it))));
         if path.ends_with("/waiting") {
