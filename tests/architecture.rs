@@ -168,6 +168,29 @@ fn the_parts_of_conversation_form_no_import_circle() {
 }
 
 #[test]
+fn the_parts_of_formats_use_no_higher_layer() {
+    let text = fs::read_to_string("src/formats/lib.rs").expect("tests run in the root of the package");
+    let layers = layers_in(&text);
+    let layer = |part: &str| layers.iter().position(|layer| layer.contains(&part));
+    let mut faults = Vec::new();
+    for source in sources() {
+        let Ok(path) = source.path.strip_prefix("src/formats") else { continue };
+        let path = path.to_string_lossy();
+        let Some((part, _)) = path.split_once('/') else {
+            assert!(path == "lib.rs" || path == "build.rs", "{path} belongs in the folder of a part");
+            continue;
+        };
+        let own = layer(part).unwrap_or_else(|| panic!("give {part} a layer in lib.rs"));
+        for used in paths_from(source.production(), "crate") {
+            if layer(&used).is_some_and(|used| used < own) {
+                faults.push(format!("{path}: {part} must not use {used}"));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "against the layers in lib.rs:\n{}", faults.join("\n"));
+}
+
+#[test]
 fn every_module_has_its_layer() {
     let known: BTreeSet<&str> = LAYERS.iter().flat_map(|layer| layer.iter().copied()).collect();
     let modules = sources().into_iter().map(|source| source.module);

@@ -21,7 +21,7 @@ use super::wire::request::BATCH_MAX;
 use crate::conversation::ConversationId;
 use crate::formats::files::{files_by_digest, find_file, replaced, slots};
 use crate::formats::json::{fields_of, get_field, integer, items};
-use crate::formats::redacted::is_redacted;
+use crate::formats::stored::redacted::is_redacted;
 use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
 
 /// Every append is searched for these markers. The finders are cached, because building one costs more than

@@ -15,7 +15,7 @@ use crate::conversation::{
     ChangeKind, ConversationId, EventId, Expiry, IdDigest, Identity, Patches, Policy, Queued, Relation,
     RelationKind, Settings, ToolLinks,
 };
-use crate::formats::redacted::is_redacted;
+use crate::formats::stored::redacted::is_redacted;
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Conversations read in one query.

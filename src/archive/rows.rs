@@ -12,8 +12,8 @@ use serde_json::value::RawValue;
 use super::jsonb::{holdable, holdable_text};
 use super::queue;
 use crate::conversation::{ChangeKind, ConversationId, Description, Relation, Settings};
-use crate::formats::date::date;
-use crate::formats::redacted::is_redacted;
+use crate::formats::stored::date::date;
+use crate::formats::stored::redacted::is_redacted;
 use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Separates a message's own fields from those that the archive appends in the payload of a compaction.

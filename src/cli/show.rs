@@ -11,8 +11,8 @@ use crate::client::responses::{
     Conversation, Described, LeftOut, Message, SentRange, SentResponse, TextPart, WindowResponse, parse,
 };
 use crate::client::retention::Retention;
-use crate::formats::date::date;
 use crate::formats::json::{get_field, string};
+use crate::formats::stored::date::date;
 pub(super) use crate::text::{argument, on_one_line};
 
 static IS_PIPE_CLOSED: AtomicBool = AtomicBool::new(false);

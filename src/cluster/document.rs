@@ -13,7 +13,7 @@ use super::state::{BadDocument, ClusterState, META_GROUP};
 use crate::conversation::{
     Action, ConversationId, EventRange, NewMessage, Outcome, Put, RoleKind, plan_events,
 };
-use crate::formats::redacted::placeholder_for_lost;
+use crate::formats::stored::redacted::placeholder_for_lost;
 use crate::raft::{Group, Node};
 use crate::shards::{Shards, WriteError};
 use crate::store::{GroupStore, StoreError};

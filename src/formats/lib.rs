@@ -20,70 +20,54 @@
 //! named a format that the shape of the message does not show, `sent_format` records it, directly before
 //! `sent_as`.
 //!
-//! A [`date`] that came with a message belongs to the server, as metadata and the token count do: every
-//! format admits it, and no model is shown the field. The same holds for the field `erased`.
+//! A [date](stored::date) that came with a message belongs to the server, as metadata and the token count do:
+//! every format admits it, and no model is shown the field. The same holds for the field `erased`.
 //!
-//! - [`intake`] reads a message into the stored form.
-//! - [`redacted`] makes the placeholder for a redacted message.
-//! - [`original`] gives a stored message back as it was sent.
-//! - [`reduce`] makes a stored message smaller for a window.
-//! - [`request`] makes a request to a model from a window.
-//! - [`timed`] makes the line that tells a model when a user message was sent.
-//! - [`family`] has the rules that depend on the model, whatever the format.
-//! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
-//! - [`sync`] compares a history that a caller holds with the log.
-//! - [`view`] reduces messages and chunks to what a browser may see.
-//! - [`search`] finds words in stored messages.
-//! - [`files`] finds inline files in messages, so that links can take their place.
-//! - `media_type` decides the type of a file, for requests and token counts alike.
-//! - [`receipt`] encodes which request produced a reply, and [`overflow`] parses context-length errors.
-//! - [`manifest`] encodes which messages a reply's request contained.
-//! - [`steps`] reads what a reply of several model calls has recorded about the last call.
-//! - [`fallback`] makes plainer requests after a provider has rejected one.
-//! - [`converted`] hides the tool outputs that the application withholds from its model.
-//! - [`edit`] says what a message keeps when it is edited in place.
-//! - [`approvals`] takes the approvals of tool calls out of a message that somebody else continues.
-//! - [`recall`] writes the results of a model's search in the messages that have left its window.
-//! - [`others`] writes the results of a model's search in its user's other chats.
-//! - [`tokens`] counts what a message costs in a model's context window.
-//! - `providers` has a folder for each format, with all that is particular to it.
+//! | Part | Job |
+//! | --- | --- |
+//! | [`sync`] | compares a history that a caller holds with the log |
+//! | [`intake`] | reads a message into the stored form, with its ID, digest and hints |
+//! | [`reduce`] | makes a stored message smaller for a window |
+//! | [`request`] | makes a request to a model from a window |
+//! | [`fallback`] | makes plainer requests after a provider has rejected one |
+//! | [`reply`] | reads the chunks of a streamed reply, and assembles its messages |
+//! | [`receipt`] | records which request produced a reply, and interprets the provider's usage and errors |
+//! | `providers` | has a folder for each format, with all that is particular to it |
+//! | [`tokens`] | counts what a message costs in a model's context window |
+//! | [`view`] | reduces messages and chunks to what a browser may see |
+//! | [`search`] | finds words in stored messages |
+//! | [`recall`], [`others`] | write the results of a model's search in its own chat, and in its user's other chats |
+//! | [`family`] | has the rules that depend on the model, whatever the format |
+//! | [`files`] | finds inline files in messages, and decides their types |
+//! | [`stored`] | reads the stored form, gives a message back as it was sent, and redacts it |
+//! | [`json`] | reads, edits, checks and hashes JSON text without building a tree |
+//!
+//! A part uses only its own line and those below it. The parts of the second line all depend on the
+//! particulars of each format, and so on each other.
+//!
+//! ```text
+//! sync
+//! fallback, intake, others, providers, recall, receipt, reduce, reply, request, search, tokens, view
+//! family, files, stored
+//! json
+//! ```
 
-pub mod approvals;
-mod bare;
-pub mod converted;
-pub mod date;
-pub mod edit;
-pub mod event_id;
 pub mod fallback;
 pub mod family;
-mod fields;
 pub mod files;
-pub mod hints;
 pub mod intake;
 pub mod json;
-pub mod json_check;
-mod json_digest;
-pub mod manifest;
-mod media_type;
-pub mod original;
 pub mod others;
-pub mod overflow;
 mod providers;
-pub mod quotes;
 pub mod recall;
 pub mod receipt;
-pub mod redacted;
 pub mod reduce;
 pub mod reply;
 pub mod request;
 pub mod search;
-mod shape;
-pub mod steps;
 pub mod stored;
 pub mod sync;
-pub mod timed;
 pub mod tokens;
-pub mod unread;
 pub mod view;
 
 #[cfg(feature = "rules")]

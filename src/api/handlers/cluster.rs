@@ -17,7 +17,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::query::Query;
 use crate::api::wire::response;
 use crate::api::wire::shape::{Object, must_be, string};
-use crate::formats::json_check::check;
+use crate::formats::json::check::check_json;
 use crate::shards::{ClusterControl, LinkStatus};
 
 pub(crate) async fn status(
@@ -175,7 +175,7 @@ fn name_in(bytes: &[u8]) -> Result<Option<String>, ApiError> {
     if bytes.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let (text, _) = check(bytes, 0).map_err(|fault| ApiError::InvalidJson(fault.to_string()))?;
+    let (text, _) = check_json(bytes, 0).map_err(|fault| ApiError::InvalidJson(fault.to_string()))?;
     let body: Object<Named<'_>> = serde_json::from_str(text).map_err(|error| {
         if error.is_data() {
             ApiError::InvalidRequest("name is given twice".into())

@@ -16,10 +16,10 @@ use crate::api::scope::Scope;
 use crate::api::wire::viewed::Viewer;
 use crate::api::wire::{request, response};
 use crate::conversation::{Action, MAX_PATCHES_BYTES, Outcome, PatchEvent, Rejection, Written};
-use crate::formats::edit::RESERVED_KEYS;
-use crate::formats::hints::is_pinned;
+use crate::formats::intake::edit::RESERVED_KEYS;
+use crate::formats::intake::hints::is_pinned;
 use crate::formats::json::{fields_of, get_field};
-use crate::formats::timed::is_timed;
+use crate::formats::stored::timed::is_timed;
 use crate::shards::ReadOptions;
 
 /// The metadata of a message after a patch.

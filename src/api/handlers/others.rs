@@ -21,9 +21,9 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::request::References;
 use crate::api::wire::response;
 use crate::conversation::ConversationId;
-use crate::formats::date::date;
 use crate::formats::others::{Hit, Page, PageWriter, Place, Reference, Source, Stated, TOKENS_MAX, excerpts};
 use crate::formats::recall::has_words;
+use crate::formats::stored::date::date;
 use crate::shards::{Expanded, Others, Period, ReadOptions, Scanned};
 
 const TOKENS_DEFAULT: u32 = 2_000;

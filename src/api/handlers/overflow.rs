@@ -14,8 +14,8 @@ use crate::api::scope::Scope;
 use crate::api::wire::request::{Expected, OverflowReport};
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome, OverBudget, WindowQuery, Written};
-use crate::formats::overflow::Overflow;
 use crate::formats::receipt::RequestReceipt;
+use crate::formats::receipt::overflow::Overflow;
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct OverflowRecorded {

@@ -16,8 +16,8 @@ use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
 use crate::conversation::{CompactionQuery, ConversationId, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
 use crate::formats::Format;
-use crate::formats::converted::ConvertedTools;
 use crate::formats::family::Model;
+use crate::formats::reduce::converted::ConvertedTools;
 use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
 use crate::tokens::EstimatorSpec;
 

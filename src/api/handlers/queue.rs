@@ -19,7 +19,7 @@ use crate::conversation::{
     Action, ConversationId, EventId, Outcome, QueuePage, QueueRejection, QueueState, Queued, Rejection,
     ReplyId, TakeQueued, Write, Written,
 };
-use crate::formats::event_id::id_digest;
+use crate::formats::intake::event_id::id_digest;
 use crate::shards::{ReadOptions, StoredEvent};
 
 /// Messages were queued or withdrawn.

@@ -30,8 +30,8 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome, PROTOCOL_21, QueueRejection};
-use crate::formats::quotes::{Quotes, Quoting};
-use crate::formats::redacted::{is_redacted, placeholder};
+use crate::formats::recall::quotes::{Quotes, Quoting};
+use crate::formats::stored::redacted::{is_redacted, placeholder};
 use crate::shards::{EventsQuery, ReadError, ReadOptions, StoredEvent, erasure_number};
 
 /// How much of the log one read of the search for quotes returns.

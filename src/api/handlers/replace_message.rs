@@ -17,9 +17,9 @@ use crate::api::scope::Scope;
 use crate::api::wire::request::{Edit, Message};
 use crate::api::wire::response;
 use crate::conversation::{Action, EditEvent, FromBodies, Outcome, Rejection, Written};
-use crate::formats::edit::{completed, lost};
-use crate::formats::redacted::is_redacted;
+use crate::formats::intake::edit::{completed, lost};
 use crate::formats::stored::Stored;
+use crate::formats::stored::redacted::is_redacted;
 use crate::shards::{ReadOptions, StoredEvent};
 
 /// The state after an edit.

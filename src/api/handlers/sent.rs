@@ -18,10 +18,10 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::api::wire::viewed::Viewer;
 use crate::conversation::{ConversationId, Fate, Gaps, Reductions};
-use crate::formats::manifest::{Recorded, StoredCall};
 use crate::formats::others::has_reference;
 use crate::formats::receipt::RequestReceipt;
-use crate::formats::steps::last_call;
+use crate::formats::receipt::manifest::{Recorded, StoredCall};
+use crate::formats::receipt::steps::last_call;
 use crate::shards::{EventsQuery, ReadOptions, SentPage, SentQuery, SentSummary, WindowMessage};
 
 /// A model's reply may span several messages, of which only one has the usage. This many messages on each

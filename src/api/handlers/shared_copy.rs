@@ -14,9 +14,9 @@ use crate::api::wire::json_writer::Json;
 use crate::api::wire::request::{self, Expected, Message, SharedVersion};
 use crate::api::wire::viewed::hides;
 use crate::conversation::{Action, ConversationId, Outcome, Put, Rejection, Write, Written};
-use crate::formats::approvals::{without_approvals, without_parts};
 use crate::formats::json::{get_field, items};
 use crate::formats::receipt::without_request;
+use crate::formats::stored::approvals::{without_approvals, without_parts};
 use crate::shards::{EventsQuery, ReadOptions, Selection};
 
 /// Creates the copy, and returns the same outcomes as a `Put`.

@@ -21,11 +21,11 @@ use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
 use crate::conversation::{ConversationId, Description, Policy, Revision, WindowQuery};
 use crate::formats::Format;
-use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{Probing, Retry};
 use crate::formats::family::{Model, NAME_BYTES_MAX, OldReasoning};
+use crate::formats::receipt::unread::Truncation;
+use crate::formats::reduce::converted::ConvertedTools;
 use crate::formats::request::{CacheTtl, Target};
-use crate::formats::unread::Truncation;
 use crate::logging::Retried;
 use crate::shards::ReadOptions;
 

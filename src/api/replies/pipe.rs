@@ -29,8 +29,8 @@ use crate::api::wire::media_type;
 use crate::api::wire::request::chunk_too_large;
 use crate::api::wire::writer::Writer;
 use crate::conversation::{ConversationId, EndReply, Guard, ReplyId, ReplyInfo, ReplyStatus};
+use crate::formats::json::check::check_json;
 use crate::formats::json::{get_field, items};
-use crate::formats::json_check;
 use crate::formats::receipt::in_chunk;
 use crate::formats::reply::{ReplyFormat, Signal};
 
@@ -309,7 +309,7 @@ fn chunk_of(data: &[u8], format: ReplyFormat) -> Option<String> {
 }
 
 fn json_of(data: &[u8]) -> Option<&str> {
-    let (text, _) = json_check::check(data.trim_ascii(), 0).ok()?;
+    let (text, _) = check_json(data.trim_ascii(), 0).ok()?;
     serde_json::from_str::<IgnoredAny>(text).is_ok().then_some(text)
 }
 

@@ -19,7 +19,7 @@ use crate::api::wire::response;
 use crate::api::wire::writer::format_named;
 use crate::conversation::{ConversationId, QueueState, ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::formats::Format;
-use crate::formats::original::Original;
+use crate::formats::stored::original::Original;
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventsQuery, ReadError, ReadOptions, ReplyNews, ReplyReader};
 

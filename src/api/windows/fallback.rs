@@ -9,11 +9,11 @@ use super::{Asked, WindowParams, read, shown, write};
 use crate::api::error::ApiError;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
-use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{
     Fallback, Limit, ModelKey, Plain, Probing, Recipe, Recorded, Retry, Step, Steps, newest_user_message,
 };
 use crate::formats::json::get_field;
+use crate::formats::reduce::converted::ConvertedTools;
 use crate::formats::request::Shown;
 use crate::shards::{Shards, Window, WindowMessage, WindowNote};
 

@@ -3,7 +3,7 @@
 use super::{Asked, WindowParams};
 use crate::conversation::{Fate, Manifest, Reason, Reductions};
 use crate::formats::fallback::{Fallback, Plain};
-use crate::formats::manifest::Recorded;
+use crate::formats::receipt::manifest::Recorded;
 use crate::formats::request::{Gap, Request};
 use crate::shards::Window;
 

@@ -64,9 +64,9 @@ pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
-use crate::formats::converted::ConvertedTools;
 use crate::formats::fallback::{Fallback, Probing, Retry};
 use crate::formats::family::{Model, Roles};
+use crate::formats::reduce::converted::ConvertedTools;
 use crate::formats::request::{self, Boundary, Caching, Gap, Request, RequestInput, Shown, Target};
 use crate::shards::{Consistency, ReadOptions, SectionKey, Shards, Window, WindowRead};
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
 use super::Asked;
+use crate::formats::receipt::unread::Truncation;
 use crate::formats::request::{Boundary, Gap, Request, Section};
-use crate::formats::unread::Truncation;
 use crate::shards::Window;
 
 /// A response with a window, as it is sent and cached.

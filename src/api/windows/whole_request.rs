@@ -8,7 +8,7 @@ use crate::api::wire::request::ModelCall;
 use crate::formats::Format;
 use crate::formats::family::{Model, OldReasoning};
 use crate::formats::json::items;
-use crate::formats::overflow::{default_output, margin};
+use crate::formats::receipt::overflow::{default_output, margin};
 use crate::formats::request::Posted;
 use crate::shards::{Forecast, Window, WindowMessage};
 use crate::tokens::{BilledInput, Estimator};

@@ -16,10 +16,10 @@ use crate::api::access::Principal;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment, patched};
 use crate::formats::Format;
 use crate::formats::fallback::Fallback;
-use crate::formats::original::Original;
 use crate::formats::receipt::{RequestReceipt, Reserved};
 use crate::formats::request::{Boundary, Gap, Note, Request};
 use crate::formats::search::Snippet;
+use crate::formats::stored::original::Original;
 use crate::shards::{EventPage, Hit, StoredEvent, Window, WindowMessage};
 
 /// Bytes that an event takes in a response besides its body: seq, token count, time and their keys.

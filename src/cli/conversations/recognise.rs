@@ -4,8 +4,8 @@ use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use crate::formats::intake::Message;
+use crate::formats::json::check::check_json;
 use crate::formats::json::{fields_of, get_field, items};
-use crate::formats::json_check;
 
 pub(crate) const IMPORT: &str = "fastpaca import";
 pub(crate) const APPEND: &str = "fastpaca append ID --ndjson";
@@ -80,7 +80,7 @@ pub(crate) fn json(line: &str) -> Result<&str, String> {
             format!("{what} at column {}", error.column())
         }
     })?;
-    json_check::check(value.as_bytes(), 0).map_err(|fault| fault.to_string())?;
+    check_json(value.as_bytes(), 0).map_err(|fault| fault.to_string())?;
     Ok(value)
 }
 

@@ -14,7 +14,7 @@ use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterState, NodeId, NodeRecord};
 use crate::cluster::upgrade::Upgrade;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Location, Outcome};
-use crate::formats::redacted::{placeholder, placeholder_for_lost};
+use crate::formats::stored::redacted::{placeholder, placeholder_for_lost};
 use crate::peer::{CallError, Lane, Rejected};
 use crate::shards::placement::group_of;
 use crate::shards::{NodeTask, TaskReport};

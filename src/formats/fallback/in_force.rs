@@ -8,7 +8,7 @@ use fastpaca_conversation::KeptCut;
 use memchr::memmem::Finder;
 
 use super::{Attempt, Files, ModelKey, Probe, Recipe, Step};
-use crate::manifest;
+use crate::receipt::manifest;
 use crate::receipt::{self, RequestReceipt};
 use crate::request::Shown;
 use crate::stored::Stored;

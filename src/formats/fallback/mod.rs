@@ -36,7 +36,7 @@ pub use self::rejection::Rejection;
 pub use self::retry::{Retry, Steps};
 pub use self::spelling::ModelKey;
 pub(crate) use self::spelling::SEPARATOR;
-use crate::converted::ConvertedTools;
+use crate::reduce::converted::ConvertedTools;
 use crate::request::Shown;
 
 /// The maximum number of [`Files::Recent`] steps in a window. If new files are rejected repeatedly, the total

@@ -9,8 +9,8 @@ use std::mem;
 
 use super::files::has_binary_file;
 use crate::Format;
-use crate::converted::ConvertedTools;
-use crate::fields::{content, is_object, json_as_text, literal};
+use crate::json::fields::{content, is_object, json_as_text, literal};
+use crate::reduce::converted::ConvertedTools;
 use crate::reduce::{without_binary_media, without_files};
 use crate::request::Shown;
 use crate::request::block::{Block, Call, Input, MessagePart, Output, ToolResult};

@@ -4,7 +4,7 @@
 //! An error may quote the request, such as a tool named `get_refund_policy`. So general words count only in
 //! an error's code or type, and its message needs a specific phrase. All texts here are in lower case.
 
-use crate::overflow::has_number_as_code;
+use crate::receipt::overflow::has_number_as_code;
 
 /// Z.ai's error code for a refusal. Its message cannot be matched, because it depends on the account's
 /// language.

@@ -5,7 +5,7 @@
 //! phrases must be specific. They come from the providers' documentation and public reports.
 
 use super::refusal::{self, mentions};
-use crate::overflow::Overflow;
+use crate::receipt::overflow::Overflow;
 
 /// Errors of keys, billing and limits that some providers send with the status of an invalid request.
 const ACCOUNT: [&str; 30] = [

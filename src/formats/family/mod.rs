@@ -11,7 +11,7 @@ use fastpaca_conversation::ReasoningRule;
 
 use self::names::{has_size, is_r1, version_after};
 pub use self::template::{OldReasoning, Template, ThinkTags};
-use crate::fields::is_spelling;
+use crate::json::fields::is_spelling;
 use crate::json::{fields_of, string};
 
 /// Maximum number of bytes in the name of a model.

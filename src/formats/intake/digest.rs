@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use sha2::{Digest, Sha256};
 
 use super::{EMPTY_METADATA, Message, NO_METADATA, NULL_METADATA};
-use crate::{receipt, timed};
+use crate::receipt;
+use crate::stored::timed;
 
 /// Digests of the messages in one request, as they were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,6 +7,9 @@
 //! The text is not parsed into a tree, and it is copied only where a part needs a `type`.
 
 mod digest;
+pub mod edit;
+pub mod event_id;
+pub mod hints;
 mod parts;
 mod sent;
 
@@ -15,21 +18,22 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 pub use self::digest::Digests;
+use self::event_id::event_id;
+use self::hints::hints;
+pub(super) use self::parts::CONFIG_ALONE;
 use self::parts::Found;
 pub use self::parts::Part;
-pub(super) use self::parts::{CONFIG_ALONE, LOADED_TOOLS};
 use self::sent::Sent;
-use super::Format;
-use super::date::is_date;
-use super::event_id::event_id;
-use super::hints::hints;
-use super::json::{self, string};
-use super::others::mark_references;
-use super::providers::ai_sdk::v4::{ADDED_PART, Outside};
-use super::shape::{self, Shape};
-use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
-use super::timed;
-use super::tokens::BilledInput;
+use crate::Format;
+use crate::json::{self, string};
+use crate::others::mark_references;
+use crate::providers::ai_sdk::v4::Outside;
+use crate::stored::ADDED_PART;
+use crate::stored::date::is_date;
+use crate::stored::shape::{self, Shape};
+use crate::stored::timed;
+use crate::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
+use crate::tokens::BilledInput;
 use fastpaca_conversation::{EventId, Hints, PartFacts, PartKind, Speaker};
 
 /// Why a message is rejected. The text begins with a field's name, such as `.role must be ...`, so that it
@@ -212,7 +216,7 @@ impl<'a> Message<'a> {
         crate::stored::extra_text(self.extra_fields.iter().copied(), self.sent_as)
     }
 
-    /// The line that a model reads before the message, if it is [timed](crate::timed).
+    /// The line that a model reads before the message, if it is [timed](crate::stored::timed).
     pub(crate) fn time_line(&self) -> Option<String> {
         let created_at = || self.extra_fields.iter().find_map(|field| json::get_field(field, "created_at"));
         timed::line(&self.role, self.metadata, created_at)
@@ -225,7 +229,8 @@ impl<'a> Message<'a> {
         Outside::of(Speaker::of(self.role.as_bytes())?, is_one_text, extra_fields)
     }
 
-    /// The planner's hints. Equals the result of [`hints_of`](crate::hints::hints_of) for the message's body.
+    /// The planner's hints. Equals the result of [`hints_of`](crate::intake::hints::hints_of) for the
+    /// message's body.
     pub fn hints(&self) -> Hints {
         if self.metadata == NO_METADATA && self.extra_fields.is_empty() {
             return Hints::NONE;

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 
 use super::sent::{Sent, foreign, must_be};
 use super::{Format, Rejected, string};
-use crate::fields::json_as_text;
+use crate::json;
+use crate::json::fields::json_as_text;
+use crate::stored::{LOADED_TOOLS, bare};
 use crate::stored::{SentAs, is_call};
-use crate::{bare, json};
 use fastpaca_conversation::{MAX_PARTS, PartFacts, inspect_part};
 
 /// The JSON of a part, and what planning needs to know about it.
@@ -36,8 +37,6 @@ pub(super) struct Found<'a> {
 
 /// The part of a system message of Anthropic that has no content, and only changes settings.
 pub(crate) const CONFIG_ALONE: &str = r#"{"type":"output_config"}"#;
-/// The type of the part of a system message of Kimi that has no content, and only loads tools.
-pub(crate) const LOADED_TOOLS: &str = "loaded_tools";
 
 /// Finds the type for a part that has none.
 type Namer = fn(&str) -> Cow<'_, str>;

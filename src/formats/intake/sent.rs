@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use super::{EMPTY_METADATA, Format, NO_METADATA, NULL_METADATA, Rejected, string};
-use crate::date::is_date;
 use crate::json::{Field, fields_of, integer};
+use crate::stored::date::is_date;
 use crate::stored::format_in;
-use crate::{bare, shape};
+use crate::stored::{bare, shape};
 use fastpaca_conversation::MAX_PARTS;
 
 /// The most extra fields that a message may have. Its date does not count.

@@ -10,11 +10,11 @@ use fastpaca_conversation::Speaker;
 use serde::{Deserialize, Serialize};
 
 use super::reference::{ChatKey, Hit};
-use crate::date::date;
 use crate::json::string;
 use crate::reduce::END_TAG;
 use crate::search::texts_of;
 use crate::stored::Stored;
+use crate::stored::date::date;
 
 /// The text of one message. Nodes exchange the types of this file, so their field names must not change.
 #[derive(Clone, Debug, Serialize, Deserialize)]

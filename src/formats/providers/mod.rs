@@ -7,7 +7,7 @@
 //! | `stream.rs` | the reader of its streamed replies |
 //! | `rules.rs` | what the provider rejects, for tests |
 //!
-//! Stored messages of all formats have [one reader](super::request::read), since a conversation may mix them
+//! Stored messages of all formats have [one reader](crate::request::read), since a conversation may mix them
 //! and most differ only in names. The AI SDK adds a `read.rs` for its tool parts, and files for continued
 //! messages and attempts.
 
@@ -25,14 +25,14 @@ use std::borrow::Cow;
 pub(super) use self::ai_sdk::rebuild::continued_message;
 pub use self::ai_sdk::rebuild::rebuilding_chunks;
 pub(super) use self::ai_sdk::steps::{Steps, is_preliminary, surviving_chunks};
-use super::Format;
-use super::reply::attempts::Cue;
-use super::reply::draft::PartialJson;
-use super::reply::report::Report;
-use super::request::Target;
-use super::request::arrange::Arranged;
-use super::request::out::Out;
-use super::request::read::Message;
+use crate::Format;
+use crate::reply::attempts::Cue;
+use crate::reply::draft::PartialJson;
+use crate::reply::report::Report;
+use crate::request::Target;
+use crate::request::arrange::Arranged;
+use crate::request::out::Out;
+use crate::request::read::Message;
 
 /// Maximum number of images in a request to Bedrock, and in one to Claude that has a large image.
 pub(super) const FEW_IMAGES: usize = 20;

@@ -4,7 +4,7 @@
 use memchr::memmem;
 
 use crate::files::files;
-use crate::media_type::EXCEL;
+use crate::files::media_type::EXCEL;
 use crate::stored::Stored;
 
 const INPUT_FILE: &str = r#""input_file""#;

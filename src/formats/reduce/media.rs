@@ -9,8 +9,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{DEPTH_MAX, Patch};
-use crate::fields::{is_spelling, literal};
 use crate::files::files;
+use crate::json::fields::{is_spelling, literal};
 use crate::json::{fields_of, get_field, items, string};
 use crate::stored::kind;
 

@@ -8,6 +8,7 @@
 //! The result is again a stored message, in the shape of the same provider. Everything else in it stays byte
 //! for byte.
 
+pub mod converted;
 mod csv;
 mod media;
 mod reasoning;

@@ -9,7 +9,7 @@ use fastpaca_conversation::Speaker;
 
 use super::Patch;
 use crate::family::ThinkTags;
-use crate::fields::{is_blank, is_empty, is_spelling, literal};
+use crate::json::fields::{is_blank, is_empty, is_spelling, literal};
 use crate::json::{Field, fields_of, get_field, items, string, strings};
 use crate::stored::{Stored, kind};
 

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use super::media::part_without_media;
 use super::{DEPTH_MAX, Patch};
-use crate::fields::{is_object, literal};
+use crate::json::fields::{is_object, literal};
 use crate::json::{fields_of, get_field, items, string};
 use crate::others::Reference;
 use crate::recall::TOOL;

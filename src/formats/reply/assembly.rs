@@ -8,12 +8,13 @@ use super::cut::{cut, has_too_many_parts, prune, says_something};
 use super::draft::{PARTS_MAX, PartialJson};
 use super::report::{Failure, Finish, REPORT, Report, is_report};
 use super::{Attempts, Progress, ReplyFormat, Signal};
-use crate::fields::literal;
+use crate::Format;
 use crate::intake::Message;
+use crate::json::check::check_json;
+use crate::json::fields::literal;
 use crate::json::fields_of;
 use crate::providers::{Response, continued_message, surviving_chunks};
 use crate::request::out::Out;
-use crate::{Format, json_check};
 use fastpaca_conversation::{MAX_PARTS, ToolRef};
 
 const AI_SDK: ReplyFormat = ReplyFormat::Of(Format::AiSdk);
@@ -301,7 +302,7 @@ impl Assembly<'_> {
 
     /// Reads a message as an append would. The error says why that would be rejected.
     fn read<'m>(&self, message: &'m str) -> Result<Message<'m>, String> {
-        json_check::check(message.as_bytes(), 0).map_err(|fault| fault.to_string())?;
+        check_json(message.as_bytes(), 0).map_err(|fault| fault.to_string())?;
         serde_json::from_str::<IgnoredAny>(message).map_err(|error| error.to_string())?;
         Message::read(message, self.format.of_messages()).map_err(|rejected| format!("message{rejected}"))
     }

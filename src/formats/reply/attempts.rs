@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Progress, ReplyFormat, Signal};
 use crate::Format;
-use crate::fields::inner;
+use crate::json::fields::inner;
 use crate::providers::Steps;
 
 /// What a chunk says about its response.

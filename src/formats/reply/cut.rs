@@ -5,7 +5,7 @@
 //! continued message, or empty. Nothing of the continued message is removed.
 
 use super::draft::{PartialJson, field};
-use crate::fields::{content, literal};
+use crate::json::fields::{content, literal};
 use crate::json::items;
 use fastpaca_conversation::MAX_PARTS;
 

@@ -10,7 +10,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::fields::{content, inner, is_blank, is_empty, is_object, literal};
+use crate::json::fields::{content, inner, is_blank, is_empty, is_object, literal};
 use crate::json::{fields_of, get_field, integer, items, string};
 use fastpaca_conversation::MAX_PARTS;
 

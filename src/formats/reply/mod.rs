@@ -18,10 +18,10 @@ pub use self::assembly::{Assembled, Assembly};
 pub use self::attempts::Attempts;
 use self::draft::kind;
 pub use self::signal::Signal;
-use super::Format;
-use super::fields::literal;
-use super::providers::is_preliminary;
-pub use super::providers::rebuilding_chunks;
+use crate::Format;
+use crate::json::fields::literal;
+use crate::providers::is_preliminary;
+pub use crate::providers::rebuilding_chunks;
 
 /// What the chunks of a reply are.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

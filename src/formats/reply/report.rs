@@ -8,9 +8,9 @@ use serde_json::value::RawValue;
 
 use super::draft::{field, given, kind};
 use super::sources::Sources;
-use crate::fields::{content, inner, is_object, is_spelling, scalar};
+use crate::json::check::check_json;
+use crate::json::fields::{content, inner, is_object, is_spelling, scalar};
 use crate::json::{Field, integer, items};
-use crate::json_check;
 
 /// The field of a message's metadata that has the report.
 pub(crate) const REPORT: &str = "reply";
@@ -197,8 +197,7 @@ pub(crate) struct Usage {
 impl Usage {
     /// Reads the usage object of a provider, and keeps it.
     pub(crate) fn read(json: &str) -> Usage {
-        let fits =
-            json.len() <= USAGE_BYTES_MAX && is_object(json) && json_check::check(json.as_bytes(), 0).is_ok();
+        let fits = json.len() <= USAGE_BYTES_MAX && is_object(json) && check_json(json.as_bytes(), 0).is_ok();
         // Remove line breaks, because a reply's outcome, which includes its report, is sent on one line.
         let provider = fits.then(|| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok()).flatten();
         // Claude's compaction is billed, but is not in the totals.

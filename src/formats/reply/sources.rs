@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::draft::{field, kind};
 use super::report::{NAME_BYTES_MAX, shortened};
-use crate::fields::content;
+use crate::json::fields::content;
 use crate::json::{integer, items};
 
 /// Sources and passages beyond this much JSON are left out.

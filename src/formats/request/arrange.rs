@@ -19,7 +19,7 @@ use super::round::{CallOutcome, Pairing, Round};
 use super::{Target, Unready};
 use crate::Format;
 use crate::family::Roles;
-use crate::fields::{is_blank, json_as_text, literal};
+use crate::json::fields::{is_blank, json_as_text, literal};
 use crate::json::{fields_of, get_field};
 use crate::stored::kind;
 

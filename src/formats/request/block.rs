@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::media::Media;
-use crate::fields::{literal, with_field};
+use crate::json::fields::{literal, with_field};
 
 /// The result of a call that the user has denied, as a JSON string.
 pub(crate) const DENIED: &str = "\"The user did not allow this call.\"";

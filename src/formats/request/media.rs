@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::charset::{Decoded, decode};
 use crate::Format;
-use crate::fields::{inner, literal};
-use crate::media_type::{extension_of_type, is_text_type};
-use crate::tokens::base64::Base64;
+use crate::files::base64::Base64;
+use crate::files::media_type::{extension_of_type, is_text_type};
+use crate::json::fields::{inner, literal};
 
 /// What Gemini reads besides text, audio, video and the common images, according to Google's guides.
 const MORE_OF_GEMINI: [&str; 9] = [

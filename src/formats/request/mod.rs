@@ -48,8 +48,8 @@ pub use section::{Boundary, Gap, Section};
 pub use summary_input::SummaryInput;
 pub(crate) use summary_input::ToolPart;
 
-use super::Format;
-use super::family::{Model, Reasoning, Roles, Tools};
+use crate::Format;
+use crate::family::{Model, Reasoning, Roles, Tools};
 
 /// A message of the window.
 #[derive(Clone, Copy, Debug)]

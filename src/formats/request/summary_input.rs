@@ -27,10 +27,10 @@ use super::media::{Kind, Media};
 use super::read::{Content, Reader, Speaker};
 use super::{Shown, Target, Unready};
 use crate::Format;
-use crate::converted::ConvertedTools;
-use crate::fields::{content, json_as_text};
-use crate::redacted::is_redacted;
+use crate::json::fields::{content, json_as_text};
+use crate::reduce::converted::ConvertedTools;
 use crate::reduce::{ends, without_binary_media};
+use crate::stored::redacted::is_redacted;
 use fastpaca_conversation::{Source, SourceKind, SummaryInputLimits};
 
 /// The target that messages are read for. With it, the reader interprets the most parts instead of copying
@@ -84,7 +84,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         }
     }
 
-    /// Leaves out the lines of [timed](crate::timed) messages, so that a search does not match them.
+    /// Leaves out the lines of [timed](crate::stored::timed) messages, so that a search does not match them.
     pub(crate) fn without_times(self) -> SummaryInput<C> {
         SummaryInput { shows_times: false, ..self }
     }

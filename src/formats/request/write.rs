@@ -11,9 +11,9 @@ use super::media::{Body, Media};
 use super::out::Out;
 use super::read::{Message, Speaker};
 use super::round::CallOutcome;
-use crate::bare::without_type;
-use crate::fields::{joined, json_as_text, literal, with_field};
+use crate::json::fields::{joined, json_as_text, literal, with_field};
 use crate::json::fields_of;
+use crate::stored::bare::without_type;
 
 /// The result of a call that was interrupted.
 pub(crate) const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";

@@ -13,10 +13,10 @@ use memchr::memmem::{self, Finder};
 use serde::{Deserialize, Serialize};
 
 use self::fold::{Folded, Markup, is_markup};
-use super::fields::is_empty;
-use super::files::without_files;
-use super::json::{Walk, fields_of, get_field, items, string, strings};
-use super::view::{View, plain_text};
+use crate::files::without_files;
+use crate::json::fields::is_empty;
+use crate::json::{Walk, fields_of, get_field, items, string, strings};
+use crate::view::{View, plain_text};
 
 /// Maximum number of terms of one search.
 pub const TERMS_MAX: usize = 16;

@@ -11,9 +11,9 @@ use fastpaca_conversation::{Age, Compared, MAX_PENDING_CALLS, Speaker};
 use super::gist::{Gist, Relation, is_verbatim};
 use super::{History, MovedOn};
 use crate::json::{get_field, items};
-use crate::redacted::is_redacted;
 use crate::request::write::INTERRUPTED;
 use crate::request::{self, Shown};
+use crate::stored::redacted::is_redacted;
 
 /// The maximum distance from its expected position at which a redacted message without an ID is looked for.
 const SHIFT_MAX: usize = 32;

@@ -8,16 +8,16 @@ use std::cmp::Ordering;
 use fastpaca_conversation::Speaker;
 
 use super::History;
-use crate::event_id::own_id;
-use crate::fields::{content, is_object, with_field};
 use crate::intake::Message;
+use crate::intake::event_id::own_id;
+use crate::json::digest::{digest, of_array, of_string};
+use crate::json::fields::{content, is_object, with_field};
 use crate::json::{fields_of, get_field, items, string};
-use crate::json_digest::{digest, of_array, of_string};
-use crate::original::Original;
 use crate::request::Shown;
 use crate::request::block::{Block, Input, MessagePart, Output, Served};
 use crate::request::media::Body;
 use crate::request::read::{Content, Reader};
+use crate::stored::original::Original;
 use crate::stored::{Stored, kind, text_alone};
 
 /// The content of a message, reduced to what is compared. The default is the gist of an invalid message,

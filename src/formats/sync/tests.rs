@@ -1,8 +1,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::redacted::placeholder;
 use crate::request::{self, Shown};
+use crate::stored::redacted::placeholder;
 
 /// A log, in which each event has a message and its marks: `r` rewound, `l` later, `x` redacted. A digit
 /// puts it on another branch, after the event with that seq.

@@ -1,6 +1,6 @@
 //! Reads the width and height of an image from the first bytes of its file: PNG, JPEG, GIF and WebP.
 
-use super::base64::Base64;
+use crate::files::base64::Base64;
 
 /// Width and height in pixels.
 pub(super) type Size = (u32, u32);
@@ -81,8 +81,8 @@ fn little(bytes: &[u8]) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::base64::encode;
     use super::*;
+    use crate::files::base64::encode;
 
     fn size_of(file: &[u8]) -> Option<Size> {
         let text = encode(file);

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
-use super::base64::Base64;
 use super::images::{self, Size};
 use super::models::{Detail, Model};
 use super::{encrypted, mp4, pdf};
-use crate::media_type::{CSV, Clues, NAME_FIELDS, type_of_content, type_of_extension};
+use crate::files::base64::Base64;
+use crate::files::media_type::{CSV, Clues, NAME_FIELDS, type_of_content, type_of_extension};
 
 /// Base64 text of at least this length counts as binary content wherever it appears.
 const BLOB_CHARS_MIN: usize = 512;

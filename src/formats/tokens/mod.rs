@@ -12,7 +12,6 @@
 //! The counts are not exact for any one provider: delimiters and prices of images differ between models and
 //! change over time. A client that knows better sends its own `token_count`.
 
-pub(crate) mod base64;
 mod billed_input;
 mod bpe;
 mod chunks;
@@ -47,6 +46,7 @@ pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
 
 use crate::family::ThinkTags;
+use crate::files::base64::Base64;
 use crate::intake::Message;
 use crate::others::Reference;
 use crate::providers::ai_sdk::v4::Outside;
@@ -59,7 +59,7 @@ pub const LARGE_TEXT_BYTES: usize = 16 << 10;
 
 /// Width and height of an image in base64. Only its header is decoded.
 pub(crate) fn image_size(base64: &str) -> Option<(u32, u32)> {
-    images::size(base64::Base64(base64))
+    images::size(Base64(base64))
 }
 
 /// What every message costs besides its role and parts: the delimiters around it that a chat model sees.

@@ -1,6 +1,6 @@
 //! Reads the duration of an MP4, QuickTime or M4A file from its header.
 
-use super::base64::Base64;
+use crate::files::base64::Base64;
 
 /// The header may come after the content. At most this many boxes are looked at.
 const BOXES_MAX: usize = 32;

@@ -2,7 +2,7 @@
 
 use memchr::memmem;
 
-use super::base64::Base64;
+use crate::files::base64::Base64;
 
 /// At most this much of a file is read. The rest of a longer file is assumed to have as many pages per byte.
 const READ_BYTES_MAX: usize = 4 << 20;

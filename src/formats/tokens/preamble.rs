@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use super::Estimator;
 use super::framing::Family;
 use super::schema::{self, text};
-use crate::fields::{is_empty, is_spelling};
+use crate::json::digest::{digest, of_array, of_object, of_string};
+use crate::json::fields::{is_empty, is_spelling};
 use crate::json::{fields_of, get_field, items};
-use crate::json_digest::{digest, of_array, of_object, of_string};
 use crate::{Format, recall};
 
 /// Fields that hold the schema of a tool's input.

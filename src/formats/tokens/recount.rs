@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::framing::{Family, Reasoning};
 use super::visible::{Visible, take_binaries};
 use super::{CITATIONS_TOKENS, Estimator, billed_input};
-use crate::fields::{content, inner, literal};
+use crate::Format;
+use crate::json::fields::{content, inner, literal};
 use crate::json::{fields_of, strings};
 use crate::others::Reference;
 use crate::reply::draft::field;
@@ -19,9 +20,9 @@ use crate::reply::report::Usage;
 use crate::request::Shown;
 use crate::request::block::{Block, Call, Input, MessagePart, Output, Thought};
 use crate::request::read::{Content, Reader, Speaker};
-use crate::shape::Shape;
+use crate::stored::bare;
+use crate::stored::shape::Shape;
 use crate::stored::{Stored, kind};
-use crate::{Format, bare};
 
 /// Types of parts that load a deferred tool.
 const LOADERS: [&str; 3] = ["tool_reference", "tool_search_output", "additional_tools"];

@@ -5,14 +5,14 @@
 
 use std::borrow::Cow;
 
-use super::Format;
-use super::converted::WITHHELD;
-use super::date::is_date;
-use super::fields::{is_empty, is_spelling, with_field};
-use super::json::{fields_of, get_field, items, string_len};
-use super::reply::report::is_report;
-use super::reply::{ReplyFormat, Signal};
-use super::stored::{SentAs, Stored, kind};
+use crate::Format;
+use crate::json::fields::{is_empty, is_spelling, with_field};
+use crate::json::{fields_of, get_field, items, string_len};
+use crate::reduce::converted::WITHHELD;
+use crate::reply::report::is_report;
+use crate::reply::{ReplyFormat, Signal};
+use crate::stored::date::is_date;
+use crate::stored::{SentAs, Stored, kind};
 use fastpaca_conversation::{REDACTED_PART, Speaker};
 
 /// How much of a conversation a token may see. Nodes exchange it, so the names must not change.

@@ -4,9 +4,9 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::original::original;
-use crate::redacted::{is_redacted, placeholder};
 use crate::reply::tests::{assembly, stored, streams};
+use crate::stored::original::original;
+use crate::stored::redacted::{is_redacted, placeholder};
 
 /// Messages that no stream has, each after its format. The view `text` shows each "seen" in them.
 const MESSAGES: &str = r#"
@@ -206,6 +206,6 @@ fn a_guests_copy_still_keeps_a_converted_output_from_the_model() {
     let body = format!(r#""role":"assistant","parts":[{part}],"metadata":{{}}"#);
     let copy = View::Messages.message(&body).unwrap();
     assert!(copy.contains("RECORD") && !copy.contains("NOTE"), "{copy}");
-    let for_model = crate::converted::ConvertedTools::default().hide_outputs(copy.as_bytes());
+    let for_model = crate::reduce::converted::ConvertedTools::default().hide_outputs(copy.as_bytes());
     assert!(!String::from_utf8_lossy(&for_model).contains("RECORD"));
 }

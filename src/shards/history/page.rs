@@ -11,7 +11,7 @@ use crate::conversation::{
     MessageMeta, Patches, Queued, Summary, ToolLinks, Version, VersionKind, version_after_event,
     versions_from,
 };
-use crate::formats::redacted::{is_redacted, placeholder_for_lost};
+use crate::formats::stored::redacted::{is_redacted, placeholder_for_lost};
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 

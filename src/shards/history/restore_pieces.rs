@@ -14,7 +14,7 @@ use crate::conversation::{
     RestoredCheckpoints, RestoredKeys, RestoredSummary, RestoredVersion, RoleKind, ToolLinks, ToolRef,
     inspect_part,
 };
-use crate::formats::hints::hints_of;
+use crate::formats::intake::hints::hints_of;
 use crate::formats::others::mark_references;
 
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its

@@ -10,11 +10,11 @@ use crate::conversation::{
     ApplyContext, Conversation, ConversationId, EventRange, EventRef, Gaps, HistoryError, Location,
     Relations, Status, Transcript, Upcoming, changes_after, part_tokens, plan_events_without,
 };
-use crate::formats::event_id::id_digest;
+use crate::formats::intake::event_id::id_digest;
 use crate::formats::json::fields_of;
-use crate::formats::manifest::without_manifest;
-use crate::formats::redacted::placeholder_for_lost;
-use crate::formats::steps::without_records;
+use crate::formats::receipt::manifest::without_manifest;
+use crate::formats::receipt::steps::without_records;
+use crate::formats::stored::redacted::placeholder_for_lost;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::{

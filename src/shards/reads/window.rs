@@ -14,8 +14,8 @@ use crate::conversation::{
 };
 use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
+use crate::formats::receipt::unread;
 use crate::formats::reduce::{Removals, Unplanned, with_shortened, without_reasoning};
-use crate::formats::unread;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{Forecast, ReadError, SectionKey, Usage, Window, WindowMessage, WindowRead};

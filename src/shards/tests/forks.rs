@@ -13,7 +13,7 @@ use super::fake::{Cluster, FRESH, WriteFault, id, put, say};
 use crate::conversation::{
     Action, CompactRange, ConversationId, ForkRef, Guard, Outcome, Rejection, Revisions, WindowQuery,
 };
-use crate::formats::redacted::placeholder;
+use crate::formats::stored::redacted::placeholder;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::group_of;

@@ -12,11 +12,11 @@ use crate::conversation::{
     CompactionQuery, Cut, Learned, LeftOut, Manifest, OverBudget, Receipt, Rewrite, Segment, Status,
     WindowQuery,
 };
-use crate::formats::converted::ConvertedTools;
 use crate::formats::family::{Model, Roles, Template};
+use crate::formats::receipt::unread::Truncation;
+use crate::formats::reduce::converted::ConvertedTools;
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
-use crate::formats::unread::Truncation;
 use crate::formats::view::View;
 
 /// How long a read waits for `min_version`.

@@ -29,7 +29,7 @@ use crate::conversation::{
     ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, PROTOCOL_21, Records, Rejection,
     Uncopied, plan_events,
 };
-use crate::formats::redacted::placeholder;
+use crate::formats::stored::redacted::placeholder;
 use crate::logging::Retried;
 use crate::raft::Pace;
 use crate::shards::blocking::run_blocking;

@@ -13,8 +13,8 @@ use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
 use crate::conversation::Idempotency;
 use crate::formats::fallback::{Attempt, Rejection};
 use crate::formats::family::{Model, OldReasoning};
-use crate::formats::overflow::Overflow;
 use crate::formats::receipt::RequestReceipt;
+use crate::formats::receipt::overflow::Overflow;
 use crate::tokens::{Estimator, Preamble};
 
 #[derive(Default)]

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::api::error::ApiError;
 use crate::conversation::{Idempotency, IfReplying};
-use crate::formats::{Format, timed};
+use crate::formats::Format;
+use crate::formats::stored::timed;
 use crate::tokens::Estimator;
 
 pub(crate) struct Edit<'a> {

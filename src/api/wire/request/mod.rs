@@ -48,11 +48,11 @@ use crate::conversation::{
     Policy, Put, RetentionKeys, RetentionPeriod, valid_trigger_ratio,
 };
 use crate::formats::Format;
-use crate::formats::date::date;
 pub(crate) use crate::formats::intake::Message;
 use crate::formats::intake::{Digests, Rejected};
+use crate::formats::json::check::{KEPT_DEPTH_MAX, check_json};
 use crate::formats::json::integer;
-use crate::formats::json_check::{self, KEPT_DEPTH_MAX};
+use crate::formats::stored::date::date;
 use crate::tokens::Estimator;
 use crate::tokens::EstimatorSpec;
 
@@ -520,7 +520,7 @@ fn parse_fields<'a, T: Deserialize<'a>>(bytes: &'a [u8], wraps: usize) -> Result
 }
 
 fn checked(bytes: &[u8], wraps: usize) -> Result<(&str, usize), ApiError> {
-    json_check::check(bytes, wraps).map_err(|fault| ApiError::InvalidJson(fault.to_string()))
+    check_json(bytes, wraps).map_err(|fault| ApiError::InvalidJson(fault.to_string()))
 }
 
 /// The error for text that is not JSON, or JSON with a field twice.

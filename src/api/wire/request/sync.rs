@@ -18,8 +18,8 @@ use crate::formats::Format;
 use crate::formats::files::slots;
 use crate::formats::intake::Rejected;
 use crate::formats::json::string;
+use crate::formats::stored::timed;
 use crate::formats::sync::{History, NewEvent};
-use crate::formats::timed;
 use crate::shards::{COMPARED_MAX, ComparedQuery};
 use crate::tokens::Estimator;
 

@@ -1,8 +1,8 @@
 //! Reads dates as databases and programming languages write them.
 //!
-//! The server knows only [ISO 8601 and Unix time](crate::formats::date), and dates a message with any other
-//! `created_at` by its append. So `import` and `append --ndjson` convert the other spellings, and reject what
-//! they would have to guess, such as the month in `03/01/2024` or the offset of `CST`.
+//! The server knows only [ISO 8601 and Unix time](crate::formats::stored::date), and dates a message with any
+//! other `created_at` by its append. So `import` and `append --ndjson` convert the other spellings, and
+//! reject what they would have to guess, such as the month in `03/01/2024` or the offset of `CST`.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 
-use crate::formats::date::date;
 use crate::formats::json::{get_field, string};
+use crate::formats::stored::date::date;
 
 /// The layouts of a date and time other than ISO 8601, without the zone.
 const LAYOUTS: [&str; 10] = [

@@ -8,9 +8,9 @@ use xxhash_rust::xxh3::Xxh3;
 use super::dates;
 use super::products::without_directives;
 use crate::conversation::ToolRef;
-use crate::formats::date::date;
 use crate::formats::intake::{Digests, Message, Part};
 use crate::formats::json::{fields_of, get_field, items, string};
+use crate::formats::stored::date::date;
 
 /// The fields that may have the date of an event, the best first.
 const DATE_FIELDS: [&str; 2] = ["created_at", "inserted_at"];

@@ -21,8 +21,8 @@ use crate::cli::conversations::batches::{Appended, BYTES_MAX, EVENTS_MAX};
 use crate::client::responses::parse;
 use crate::client::{Client, ClientError, path_of};
 use crate::formats::Format;
-use crate::formats::date::date;
 use crate::formats::json::{get_field, integer, string};
+use crate::formats::stored::date::date;
 
 #[derive(Deserialize)]
 struct Changed {

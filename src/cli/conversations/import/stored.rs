@@ -11,8 +11,8 @@ use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
 use crate::client::{Client, ClientError, encoded};
 use crate::conversation::Gaps;
-use crate::formats::date::date;
 use crate::formats::json::get_field;
+use crate::formats::stored::date::date;
 
 #[derive(Default)]
 pub(super) struct Stored {

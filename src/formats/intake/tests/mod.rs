@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::json::{fields_of, items};
-use crate::original::{Original, original};
+use crate::stored::original::{Original, original};
 use fastpaca_conversation::{MAX_PARTS, ToolRef, tool_digest};
 
 fn stored(json: &str, format: Option<Format>) -> Result<String, String> {

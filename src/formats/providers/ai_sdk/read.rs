@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use crate::Format;
 use crate::family::Tools;
-use crate::fields::{Object, joined, literal};
+use crate::json::fields::{Object, joined, literal};
 use crate::request::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served, ToolResult};
 use crate::request::note::Change;
 use crate::request::read::Reader;

@@ -4,11 +4,11 @@
 use super::async_tools::{LATE, RUNNING};
 use super::stream::{APPROVAL_REQUEST, APPROVAL_RESPONSE, TOOL_FIELDS, WHOLE_PARTS};
 use crate::Format;
-use crate::fields::{inner, literal};
+use crate::json::fields::{inner, literal};
 use crate::json::{fields_of, get_field, items};
-use crate::original::Original;
 use crate::reply::draft::{PartialJson, field, kind};
 use crate::reply::report::is_report;
+use crate::stored::original::Original;
 
 /// The chunks that add up to a stored message. `None` unless it is a `UIMessage` of the assistant that was
 /// not redacted, and whose parts all have a chunk.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::async_tools::{LATE, RUNNING};
 use super::rebuild::chunks_of;
-use crate::fields::{Object, content, inner};
+use crate::json::fields::{Object, content, inner};
 use crate::json::{fields_of, get_field, items};
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;

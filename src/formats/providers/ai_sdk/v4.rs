@@ -9,21 +9,18 @@ use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
-use crate::bare::with_type;
-use crate::fields::{Object, with_field};
+use crate::json::fields::{Object, with_field};
 use crate::json::{Field, get_field, items};
 use crate::request::block::{Block, MessagePart};
 use crate::request::media::Kind;
 use crate::request::read::{Content, Reader, Speaker, media};
+use crate::stored::bare::with_type;
 use crate::stored::{Stored, text_alone};
 
 const ATTACHMENTS: &str = "experimental_attachments";
 const INVOCATIONS: &str = "toolInvocations";
 /// The value that replaces withheld content.
 pub(crate) const WITHHELD: &str = r#""withheld by the window""#;
-/// The part that is stored for a message with files and without parts, which the planner would otherwise
-/// skip. The space before the brace distinguishes it from a part that a client sent.
-pub(crate) const ADDED_PART: &str = r#"{"type":"text","text":"" }"#;
 
 /// The content of one extra field.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 
 use std::slice;
 
-use crate::fields::literal;
+use crate::json::fields::literal;
 use crate::json::get_field;
 use crate::request::arrange::{Arranged, Turn, TurnContent};
 use crate::request::block::{Block, DENIED, MessagePart, Output};

@@ -1,8 +1,8 @@
 //! Writes requests for Anthropic Messages: `{system, messages}`. Results come first in the user's message
 //! after their calls.
 
-use crate::fields::literal;
 use crate::intake::CONFIG_ALONE;
+use crate::json::fields::literal;
 use crate::request::arrange::{Arranged, Turn};
 use crate::request::block::{Block, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};

@@ -3,7 +3,7 @@
 
 use std::slice;
 
-use crate::fields::{is_blank, json_as_text, literal};
+use crate::json::fields::{is_blank, json_as_text, literal};
 use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, MessagePart, Output};
 use crate::request::media::{Body, Kind, Media};

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::fields::{content, is_empty, is_spelling};
+use crate::json::fields::{content, is_empty, is_spelling};
 use crate::json::{integer, items, string};
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;

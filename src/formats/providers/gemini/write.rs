@@ -1,7 +1,7 @@
 //! Writes requests for Gemini: `{systemInstruction, contents}`. Results are paired with calls by order and by
 //! the name of the tool.
 
-use crate::fields::literal;
+use crate::json::fields::literal;
 use crate::json::fields_of;
 use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, MessagePart, Output};

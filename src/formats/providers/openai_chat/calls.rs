@@ -7,9 +7,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::stream::merge;
-use crate::fields::{content, is_empty, is_object, with_field};
+use crate::json::digest::digest;
+use crate::json::fields::{content, is_empty, is_object, with_field};
 use crate::json::items;
-use crate::json_digest::digest;
 use crate::reply::draft::{PartialJson, field, index, is_full};
 use crate::reply::report::Finish;
 

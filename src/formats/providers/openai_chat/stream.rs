@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::mem;
 
 use super::calls::{Calls, is_whole};
-use crate::fields::is_empty;
+use crate::json::fields::is_empty;
 use crate::json::items;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;

@@ -3,7 +3,7 @@
 //!
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
-use crate::fields::{json_as_text, literal};
+use crate::json::fields::{json_as_text, literal};
 use crate::json::get_field;
 use crate::request::Target;
 use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};

@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::fields::is_empty;
+use crate::json::fields::is_empty;
 use crate::json::items;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use crate::family::Roles;
-use crate::fields::{json_as_text, literal};
+use crate::json::fields::{json_as_text, literal};
 use crate::json::{fields_of, get_field};
 use crate::reduce::BLANK_IMAGE;
 use crate::request::Target;

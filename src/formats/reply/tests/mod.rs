@@ -9,8 +9,8 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fields::with_field;
 use crate::intake::Message;
+use crate::json::fields::with_field;
 use crate::providers::rules;
 use crate::request::{RequestInput, Shown, request};
 use crate::view::View;

@@ -25,7 +25,7 @@ use super::note::{Change, Note};
 use super::{Boundary, Request};
 use crate::Format;
 use crate::family::Breakpoints;
-use crate::fields::is_empty;
+use crate::json::fields::is_empty;
 use crate::json::{Walk, fields_of};
 use crate::tokens::Preamble;
 

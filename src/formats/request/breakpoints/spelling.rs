@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use super::CacheTtl;
 use crate::Format;
-use crate::fields::{is_spelling, with_field};
+use crate::json::fields::{is_spelling, with_field};
 use crate::json::{Field, Walk, fields_of, get_field, items};
 use crate::stored::kind;
 

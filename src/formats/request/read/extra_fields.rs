@@ -9,11 +9,11 @@ use super::super::note::Change;
 use super::tools::RESULT_FIELDS;
 use super::{Content, Message, Reader, Speaker};
 use crate::Format;
-use crate::date::is_date;
-use crate::fields::{content, inner, is_empty, literal};
+use crate::json::fields::{content, inner, is_empty, literal};
 use crate::json::{Field, fields_of, get_field};
 use crate::providers::ai_sdk::v4::WITHHELD;
-use crate::shape::{self, Purpose};
+use crate::stored::date::is_date;
+use crate::stored::shape::{self, Purpose};
 use crate::stored::{SentAs, kind};
 
 impl<'a> Reader<'a> {
@@ -131,7 +131,7 @@ fn put_name_first(name: &str, own_content: &mut Content<'_>) {
     }
 }
 
-/// Puts the line of a [timed](crate::timed) message before its first text or file.
+/// Puts the line of a [timed](crate::stored::timed) message before its first text or file.
 fn put_time_first(line: &str, pieces: &mut Vec<MessagePart<'_>>) {
     // With a guardrail on Bedrock, the user's text is inside a part that is copied whole.
     let is_content = |piece: &MessagePart<'_>| is_text_or_media(piece) || kind(&piece.raw) == "guardContent";

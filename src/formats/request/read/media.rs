@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use super::super::media::{Body, Kind, Media};
-use crate::fields::Object;
-use crate::media_type::{Clues, NAME_FIELDS, type_of_extension};
+use crate::files::media_type::{Clues, NAME_FIELDS, type_of_extension};
+use crate::json::fields::Object;
 
 /// Fields that hold a link or base64.
 const CONTENT: [&str; 14] = [

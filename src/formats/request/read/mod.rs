@@ -19,13 +19,14 @@ use self::prose::{Prose, append_text, last_text};
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
-use crate::fields::{Object, is_blank, scalar};
+use crate::Format;
+use crate::json::fields::{Object, is_blank, scalar};
 use crate::json::{Walk, fields_of, get_field, string_len};
 use crate::providers::ai_sdk::async_tools;
 use crate::providers::ai_sdk::v4::{self, Outside};
-use crate::shape::Shape;
+use crate::stored::shape::Shape;
+use crate::stored::timed;
 use crate::stored::{SentAs, Stored};
-use crate::{Format, timed};
 pub(crate) use fastpaca_conversation::Speaker;
 
 /// What a request needs to know about a message besides its content.

@@ -5,12 +5,13 @@ use std::borrow::Cow;
 
 use super::Reader;
 use super::media::kind_of_part;
-use crate::bare::SENT_TYPE;
-use crate::fields::{Object, literal, with_field};
-use crate::intake::LOADED_TOOLS;
+use crate::Format;
+use crate::json::fields::{Object, literal, with_field};
 use crate::json::get_field;
+use crate::stored::LOADED_TOOLS;
 use crate::stored::SentAs;
-use crate::{Format, shape};
+use crate::stored::bare::SENT_TYPE;
+use crate::stored::shape;
 
 impl<'a> Reader<'a> {
     /// Whether a part has the shape of the request's format.

@@ -8,12 +8,13 @@ use super::super::note::Change;
 use super::Reader;
 use super::media::{kind_of_part, media};
 use super::reasoning::is_reasoning;
-use crate::bare::{self, SENT_TYPE};
-use crate::fields::{Object, is_blank, is_spelling, json_as_text};
+use crate::Format;
+use crate::json::fields::{Object, is_blank, is_spelling, json_as_text};
 use crate::json::{fields_of, get_field, items};
 use crate::providers::ai_sdk::async_tools::RUNNING;
+use crate::stored::bare::{self, SENT_TYPE};
+use crate::stored::shape;
 use crate::stored::{self, SentAs};
-use crate::{Format, shape};
 use fastpaca_conversation::REDACTED_PART;
 
 /// Fields that say nothing to a model, so that a translation drops them without a note.

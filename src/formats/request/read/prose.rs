@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use super::super::block::{Block, MessagePart};
-use crate::fields::{content, inner, is_empty, is_spelling};
+use crate::json::fields::{content, inner, is_empty, is_spelling};
 use crate::json::{fields_of, get_field, items};
 use crate::stored::kind;
 

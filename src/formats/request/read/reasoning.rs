@@ -7,7 +7,7 @@ use super::super::note::Change;
 use super::Reader;
 use crate::Format;
 use crate::family::{Model, Reasoning, named_by};
-use crate::fields::{Object, is_blank, is_empty, scalar};
+use crate::json::fields::{Object, is_blank, is_empty, scalar};
 use crate::json::get_field;
 
 /// How GPT's encrypted reasoning begins on Bedrock: `rsn_` in base64.

@@ -7,7 +7,7 @@ use super::part::Nesting;
 use super::{Message, Reader, Speaker};
 use crate::Format;
 use crate::family::Tools;
-use crate::fields::{Object, is_blank, json_as_text};
+use crate::json::fields::{Object, is_blank, json_as_text};
 use crate::json::{fields_of, get_field, items};
 use crate::reply::draft::field;
 use crate::stored::SentAs;

@@ -15,7 +15,7 @@ use super::super::round::CallOutcome;
 use super::toolset;
 use crate::Format;
 use crate::family::Tools;
-use crate::fields::{content, is_blank, is_object, json_as_text, literal};
+use crate::json::fields::{content, is_blank, is_object, json_as_text, literal};
 use crate::providers::Path;
 
 /// Longest name of a tool that every provider accepts, in bytes.

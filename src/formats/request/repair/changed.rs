@@ -19,7 +19,7 @@ use super::super::note::{Change, Notes};
 use super::super::read::Message;
 use super::model::drop_fields;
 use crate::Format;
-use crate::fields::with_field;
+use crate::json::fields::with_field;
 use crate::json::{fields_of, get_field, items};
 use crate::receipt::is_foreign;
 use crate::reduce::OMITTED;

@@ -10,7 +10,7 @@ use super::super::read::{Message, Speaker};
 use super::super::write::{BLANK_REASONING, NO_OUTPUT, UNSIGNED};
 use crate::Format;
 use crate::family::{Reasoning, Tools};
-use crate::fields::is_blank;
+use crate::json::fields::is_blank;
 use crate::json::{fields_of, get_field};
 
 pub(super) fn fit<'a>(

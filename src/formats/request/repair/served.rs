@@ -18,7 +18,7 @@ use super::super::block::{Block, MessagePart, Served};
 use super::super::note::Notes;
 use super::super::read::Speaker;
 use crate::Format;
-use crate::fields::Object;
+use crate::json::fields::Object;
 use crate::json::get_field;
 
 /// Removes calls without a result, and results without a call. A call may still wait for its result if the

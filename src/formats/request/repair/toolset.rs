@@ -9,7 +9,7 @@ use super::super::block::{Block, Output};
 use super::super::note::{Change, Notes};
 use super::super::read::Message;
 use super::super::round::CallOutcome;
-use crate::fields::is_blank;
+use crate::json::fields::is_blank;
 use crate::json::get_field;
 
 const FIELD: &str = "toolset_name";

@@ -5,9 +5,9 @@ use serde_json::Value;
 
 use super::odd::ODD;
 use super::{Format, Shown, bodies, events, made, shown};
-use crate::converted::ConvertedTools;
 use crate::fallback::{Fallback, Limit, Recipe, Step};
 use crate::providers::rules::count;
+use crate::reduce::converted::ConvertedTools;
 
 /// The bodies after a step.
 fn after(step: Step, bodies: &[String]) -> Vec<String> {

@@ -10,7 +10,11 @@ fn billed_input(message: Value) -> Option<BilledInput> {
     let json = message.to_string();
     let message = Message::read(&json, None).unwrap();
     let billed_input = BilledInput::of(std::str::from_utf8(&message.body()).unwrap());
-    assert_eq!(message.hints(), crate::hints::hints_of(str::from_utf8(&message.body()).unwrap()), "{json}");
+    assert_eq!(
+        message.hints(),
+        crate::intake::hints::hints_of(str::from_utf8(&message.body()).unwrap()),
+        "{json}"
+    );
     assert_eq!(message.hints().billed_tokens > 0, billed_input.is_some(), "{json}");
     billed_input
 }

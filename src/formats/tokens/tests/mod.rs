@@ -4,8 +4,8 @@ mod requests;
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::base64::encode;
 use super::*;
+use crate::files::base64::encode;
 
 fn gpt_4o() -> Estimator {
     Estimator::parse("tiktoken:gpt-4o").expect("the default estimator")

@@ -6,16 +6,16 @@
 
 use std::ops::{BitAnd, BitOr};
 
-use super::Format;
-use super::fields::Object;
-use super::intake::LOADED_TOOLS;
-use super::json::items;
-use super::stored::{SentAs, Stored, is_call, kind, text_alone};
+use crate::Format;
+use crate::json::fields::Object;
+use crate::json::items;
+use crate::stored::LOADED_TOOLS;
+use crate::stored::{SentAs, Stored, is_call, kind, text_alone};
 use fastpaca_conversation::REDACTED_PART;
 
 /// A set of formats. The AI SDK has two kinds of messages, so it counts twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Formats(u8);
+pub(crate) struct Formats(u8);
 
 const NONE: Formats = Formats(0);
 const CHAT: Formats = Formats::of(Format::OpenaiChat);
@@ -32,22 +32,22 @@ const ALL: Formats = Formats(u8::MAX >> 1);
 const TYPED: Formats = Formats(ALL.0 & !GEMINI.0 & !BEDROCK.0);
 
 impl Formats {
-    pub(super) const fn of(format: Format) -> Formats {
+    pub(crate) const fn of(format: Format) -> Formats {
         Formats(1 << format as u8)
     }
 
     /// Whether the set contains this format's request messages. The AI SDK's `UIMessage` does not count.
-    pub(super) fn has(self, format: Format) -> bool {
+    pub(crate) fn has(self, format: Format) -> bool {
         self & Formats::of(format) != NONE
     }
 
     /// Whether the set contains any kind of message of this format, including the AI SDK's `UIMessage`.
-    pub(super) fn admits(self, format: Format) -> bool {
+    pub(crate) fn admits(self, format: Format) -> bool {
         self.has(format) || format == Format::AiSdk && self & UI != NONE
     }
 
     /// The format, if there is exactly one.
-    pub(super) fn only(self) -> Option<Format> {
+    pub(crate) fn only(self) -> Option<Format> {
         let mut formats = Format::ALL.into_iter().filter(|format| self.admits(*format));
         formats.next().filter(|_| formats.next().is_none())
     }
@@ -71,7 +71,7 @@ impl BitAnd for Formats {
 
 /// The formats that have such a part. `None` if it is unknown. Where providers share a `type`, a field tells
 /// them apart.
-pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
+pub(crate) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
     let has = |name| part.has(name);
     Some(match kind {
         "text" if has("text") => return of_text(part),
@@ -128,7 +128,7 @@ fn of_text(part: &Object<'_>) -> Option<Formats> {
 
 /// What an extra field of a message is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// The provider reads the field.
     Request,
     /// The field identifies an item of OpenAI Responses.
@@ -140,7 +140,7 @@ pub(super) enum Purpose {
 }
 
 /// The formats that have such an extra field, and its purpose. `None` if it is unknown.
-pub(super) fn of_field(name: &str, value: &str) -> Option<(Formats, Purpose)> {
+pub(crate) fn of_field(name: &str, value: &str) -> Option<(Formats, Purpose)> {
     use Purpose::{Bookkeeping, Envelope, Request, Unsendable};
     Some(match name {
         "name" | "refusal" | "audio" | "reasoning_content" | "reasoning_details" | "extra_content" => {
@@ -171,7 +171,7 @@ pub(super) fn of_field(name: &str, value: &str) -> Option<(Formats, Purpose)> {
 }
 
 /// Whether these fields are those of a whole response of Anthropic. All of them describe the response.
-pub(super) fn is_response<'a>(field: impl Fn(&str) -> Option<&'a str>) -> bool {
+pub(crate) fn is_response<'a>(field: impl Fn(&str) -> Option<&'a str>) -> bool {
     field("type") == Some(r#""message""#)
         && ["model", "stop_reason", "usage"].iter().any(|name| field(name).is_some())
 }
@@ -190,7 +190,7 @@ fn of_role(role: &str) -> Option<Formats> {
 }
 
 /// Whether this is the `type` of a known item of OpenAI Responses that is not a message.
-pub(super) fn is_item(kind: &str) -> bool {
+pub(crate) fn is_item(kind: &str) -> bool {
     const OTHERS: [&str; 12] = [
         "additional_tools",
         "compaction",
@@ -210,7 +210,7 @@ pub(super) fn is_item(kind: &str) -> bool {
 
 /// What a message shows about its format.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     /// The formats that have all of its known parts and fields.
     formats: Formats,
     has_unknown_part: bool,
@@ -219,7 +219,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn of(stored: &Stored<'_>) -> Shape {
+    pub(crate) fn of(stored: &Stored<'_>) -> Shape {
         let mut shape =
             Shape { formats: of_layout(stored), has_unknown_part: false, has_unknown_field: false };
         if is_item_alone(stored) {
@@ -246,16 +246,16 @@ impl Shape {
     }
 
     /// The format, if the message can be of only one.
-    pub(super) fn only(self) -> Option<Format> {
+    pub(crate) fn only(self) -> Option<Format> {
         self.formats.only()
     }
 
-    pub(super) fn admits(self, format: Format) -> bool {
+    pub(crate) fn admits(self, format: Format) -> bool {
         self.formats.admits(format)
     }
 
     /// Whether the shape alone shows that the message is valid in this format.
-    pub(super) fn fits(self, format: Format) -> bool {
+    pub(crate) fn fits(self, format: Format) -> bool {
         let has_known_parts = !self.has_unknown_part || self.only() == Some(format);
         self.formats.admits(format) && has_known_parts && !self.has_unknown_field
     }
@@ -293,7 +293,7 @@ fn is_text_and_calls(parts: &[&str]) -> bool {
 }
 
 /// Whether the message is an item of OpenAI Responses. A policy may have replaced the item by a text.
-pub(super) fn is_item_alone(stored: &Stored<'_>) -> bool {
+pub(crate) fn is_item_alone(stored: &Stored<'_>) -> bool {
     let [item] = stored.parts.as_slice() else { return false };
     stored.extra_fields.is_empty()
         && match stored.sent_as {
@@ -304,7 +304,7 @@ pub(super) fn is_item_alone(stored: &Stored<'_>) -> bool {
 }
 
 /// The first part or field that clearly belongs to another format than this one, as a path.
-pub(super) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
+pub(crate) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
     if format != Format::OpenaiChat {
         let has_calls = stored.parts.last().is_some_and(|part| is_call(part));
         let is_result = stored.extra_field("tool_call_id").is_some_and(|id| id != "null");

@@ -4,13 +4,13 @@
 
 use std::borrow::Cow;
 
-use super::date::is_left_out_of_digests;
-use super::json::{fields_of, get_field, string};
-use super::json_digest::{digest, of_array, of_object, of_string};
-use super::receipt;
-use super::reply::report::is_report;
-use super::stored::{SentAs, Stored, kind};
-use super::timed;
+use crate::json::digest::{digest, of_array, of_object, of_string};
+use crate::json::{fields_of, get_field, string};
+use crate::receipt;
+use crate::reply::report::is_report;
+use crate::stored::date::is_left_out_of_digests;
+use crate::stored::timed;
+use crate::stored::{SentAs, Stored, kind};
 use fastpaca_conversation::EventId;
 
 /// Placeholders that SDKs send if they have no ID: the AI SDK without `generateMessageId`, and the OpenAI
@@ -18,7 +18,7 @@ use fastpaca_conversation::EventId;
 const PLACEHOLDERS: [&str; 2] = ["", "__fake_id__"];
 
 /// The digests of a message's id and of its content. `None` if it has no id of its own.
-pub(super) fn event_id(stored: &Stored<'_>) -> Option<EventId> {
+pub(crate) fn event_id(stored: &Stored<'_>) -> Option<EventId> {
     own_id(stored).map(|id| EventId::new(&id, content(stored)))
 }
 
@@ -27,7 +27,7 @@ pub fn id_digest(body: &[u8]) -> Option<u64> {
     own_id(&Stored::read(str::from_utf8(body).ok()?)?).map(|id| EventId::digest(&id))
 }
 
-pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
+pub(crate) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
     let id = match (stored.sent_as, stored.parts.as_slice()) {
         // The `id` of an `item_reference` belongs to the item that it refers to.
         (Some(SentAs::Item), [item]) if kind(item) != "item_reference" => get_field(item, "id"),

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use super::json::{Field, string};
+use crate::json::{Field, string};
 
 /// The name of the field.
 const NAME: &str = "created_at";
@@ -39,7 +39,7 @@ fn from_ms(ms: f64) -> Option<Timestamp> {
 
 /// Whether digests omit this date: a string with an offset, or a number of seconds. Earlier releases
 /// recognised only these forms as dates, and stored digests must never change.
-pub(super) fn is_left_out_of_digests(json: &str) -> bool {
+pub(crate) fn is_left_out_of_digests(json: &str) -> bool {
     match string(json) {
         Some(text) => text.parse::<Timestamp>().is_ok(),
         None => json.parse::<f64>().ok().is_none_or(|seconds| from_ms(seconds * 1e3).is_some()),
@@ -47,7 +47,7 @@ pub(super) fn is_left_out_of_digests(json: &str) -> bool {
 }
 
 /// Whether a field of a message is its date. A `created_at` of `null` also counts, and means "no date".
-pub(super) fn is_date(field: &Field<'_>) -> bool {
+pub(crate) fn is_date(field: &Field<'_>) -> bool {
     field.name == NAME && (field.value == "null" || date(field.value).is_some())
 }
 

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 
-use super::json::{Walk, fields_of, string, string_len};
+use crate::json::{Walk, fields_of, string, string_len};
 
 /// Deepest nesting that is accepted in JSON that came within a text. Tools need less, and parsers accept
 /// more.
@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 64;
 
 /// The fields of an object. It remembers which ones were read, so that a translation can report the rest.
 #[derive(Default, Debug)]
-pub(super) struct Object<'a>(Vec<TrackedField<'a>>);
+pub(crate) struct Object<'a>(Vec<TrackedField<'a>>);
 
 #[derive(Debug)]
 struct TrackedField<'a> {
@@ -26,13 +26,13 @@ struct TrackedField<'a> {
 
 impl<'a> Object<'a> {
     /// Reads a value, if it is an object.
-    pub(super) fn read(json: &'a str) -> Option<Object<'a>> {
+    pub(crate) fn read(json: &'a str) -> Option<Object<'a>> {
         let mut object = Object::default();
         object.refill(&mut Walk::new(json)).then_some(object)
     }
 
     /// Reads fields without braces around them.
-    pub(super) fn bare(fields: &'a str) -> Object<'a> {
+    pub(crate) fn bare(fields: &'a str) -> Object<'a> {
         let mut object = Object::default();
         object.add(&mut Walk::new(fields));
         object
@@ -40,7 +40,7 @@ impl<'a> Object<'a> {
 
     /// Replaces the fields with those of the walk's next value, and advances past that value. If the value is
     /// not an object, returns false without advancing.
-    pub(super) fn refill(&mut self, walk: &mut Walk<'a>) -> bool {
+    pub(crate) fn refill(&mut self, walk: &mut Walk<'a>) -> bool {
         self.0.clear();
         let is_object = walk.enter(b'{');
         if is_object {
@@ -57,7 +57,7 @@ impl<'a> Object<'a> {
 
     /// Adds the fields of the nested object `name`, which take precedence over the others. Providers differ
     /// in how deep they nest a value more than in what they call it. Returns whether there is such an object.
-    pub(super) fn open(&mut self, name: &str) -> bool {
+    pub(crate) fn open(&mut self, name: &str) -> bool {
         let is_it =
             |field: &&TrackedField<'_>| field.value.starts_with('{') && is_spelling(&field.name, name);
         let Some(field) = self.0.iter().rfind(is_it) else { return false };
@@ -68,17 +68,17 @@ impl<'a> Object<'a> {
         true
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &'a str)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &'a str)> {
         self.0.iter().map(|field| (&*field.name, field.value))
     }
 
     /// The fields that hold something and were never read.
-    pub(super) fn unread(&self) -> impl Iterator<Item = &Cow<'a, str>> {
+    pub(crate) fn unread(&self) -> impl Iterator<Item = &Cow<'a, str>> {
         self.0.iter().filter(|field| !field.is_read.get() && !is_empty(field.value)).map(|field| &field.name)
     }
 
     /// Whether there is such a field, even if it is `null`. This does not count as reading it.
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|field| field.name == name)
     }
 
@@ -92,27 +92,27 @@ impl<'a> Object<'a> {
     }
 
     /// The first of these fields, as written.
-    pub(super) fn any(&self, names: &[&str]) -> Option<&'a str> {
+    pub(crate) fn any(&self, names: &[&str]) -> Option<&'a str> {
         self.first(names, Some)
     }
 
     /// The first of these fields that is a string or a number, as text.
-    pub(super) fn text(&self, names: &[&str]) -> Option<Cow<'a, str>> {
+    pub(crate) fn text(&self, names: &[&str]) -> Option<Cow<'a, str>> {
         self.first(names, scalar)
     }
 
     /// The first of these fields that is a string, as written.
-    pub(super) fn literal(&self, names: &[&str]) -> Option<&'a str> {
+    pub(crate) fn literal(&self, names: &[&str]) -> Option<&'a str> {
         self.first(names, |json| json.starts_with('"').then_some(json))
     }
 
-    pub(super) fn is(&self, name: &str, value: &str) -> bool {
+    pub(crate) fn is(&self, name: &str, value: &str) -> bool {
         self.any(&[name]) == Some(value)
     }
 }
 
 /// Whether two names differ at most as `functionCall` and `function_call` do. Google's SDKs use both.
-pub(super) fn is_spelling(one: &str, other: &str) -> bool {
+pub(crate) fn is_spelling(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
     }
@@ -120,12 +120,12 @@ pub(super) fn is_spelling(one: &str, other: &str) -> bool {
 }
 
 /// Whether a value is `null`, `false` or empty, so that omitting it loses nothing.
-pub(super) fn is_empty(json: &str) -> bool {
+pub(crate) fn is_empty(json: &str) -> bool {
     matches!(json, "null" | "false" | "\"\"" | "[]" | "{}")
 }
 
 /// An object in which the field at `path` has this value, or is removed. All other bytes of its fields stay.
-pub(super) fn with_field(object: &str, path: &[&str], value: Option<&str>) -> String {
+pub(crate) fn with_field(object: &str, path: &[&str], value: Option<&str>) -> String {
     let mut fields: Vec<Cow<'_, str>> = Vec::new();
     let Some((name, deeper)) = path.split_first() else { return object.to_owned() };
     let changed = |old: &str| match deeper {
@@ -149,7 +149,7 @@ pub(super) fn with_field(object: &str, path: &[&str], value: Option<&str>) -> St
 }
 
 /// The content of a string, or a number as written. `None` for any other value.
-pub(super) fn scalar(json: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn scalar(json: &str) -> Option<Cow<'_, str>> {
     match json.as_bytes().first()? {
         b'"' => content(json),
         b'-' | b'0'..=b'9' => Some(Cow::Borrowed(json)),
@@ -159,12 +159,12 @@ pub(super) fn scalar(json: &str) -> Option<Cow<'_, str>> {
 
 /// The content of a literal. Half a surrogate pair is valid JSON but not valid text, so such a literal is
 /// returned as written.
-pub(super) fn content(json: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn content(json: &str) -> Option<Cow<'_, str>> {
     string(json).or_else(|| json.starts_with('"').then(|| Cow::Borrowed(inner(json))))
 }
 
 /// A text as a literal.
-pub(super) fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     // Fast path for IDs and names, which rarely need escapes.
     if text.len() <= 64 && text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
         return ["\"", text, "\""].concat();
@@ -174,7 +174,7 @@ pub(super) fn literal(text: &str) -> String {
 
 /// JSON as a literal, for a model to read. Python escapes all non-ASCII characters, and PHP escapes slashes
 /// too. Escapes cost many tokens and are hard to read, so they are decoded.
-pub(super) fn json_as_text(json: &str) -> String {
+pub(crate) fn json_as_text(json: &str) -> String {
     if !json.contains("\\u") && !json.contains("\\/") {
         return literal(json);
     }
@@ -192,12 +192,12 @@ pub(super) fn json_as_text(json: &str) -> String {
 }
 
 /// A literal without its quotes.
-pub(super) fn inner(literal: &str) -> &str {
+pub(crate) fn inner(literal: &str) -> &str {
     literal.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or_default()
 }
 
 /// Whether a literal is empty or only whitespace.
-pub(super) fn is_blank(literal: &str) -> bool {
+pub(crate) fn is_blank(literal: &str) -> bool {
     match inner(literal).trim_start().as_bytes().first() {
         None => true,
         Some(b'\\') => content(literal).is_none_or(|text| text.trim().is_empty()),
@@ -206,7 +206,7 @@ pub(super) fn is_blank(literal: &str) -> bool {
 }
 
 /// Joins literals into one, with an empty line between them.
-pub(super) fn joined(literals: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+pub(crate) fn joined(literals: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut out = String::from("\"");
     for (index, literal) in literals.into_iter().enumerate() {
         out.push_str(if index > 0 { "\\n\\n" } else { "" });
@@ -217,7 +217,7 @@ pub(super) fn joined(literals: impl IntoIterator<Item = impl AsRef<str>>) -> Str
 }
 
 /// Whether a text is a JSON object that is valid and not nested too deeply.
-pub(super) fn is_object(text: &str) -> bool {
+pub(crate) fn is_object(text: &str) -> bool {
     // A text cannot be nested deeper than half its length.
     let fits =
         text.trim_start().starts_with('{') && (text.len() <= 2 * DEPTH_MAX || depth(text) <= DEPTH_MAX);

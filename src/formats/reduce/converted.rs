@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fields::{content, literal, with_field};
+use crate::json::fields::{content, literal, with_field};
 use crate::json::get_field;
 use crate::reduce::ends;
 use crate::stored::{Stored, kind};

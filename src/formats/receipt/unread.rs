@@ -12,9 +12,9 @@
 use fastpaca_conversation::{BILLED_PERCENT_MAX, STALLED_REPLIES_MIN};
 use serde::{Deserialize, Serialize};
 
-use crate::converted::ConvertedTools;
 use crate::family::ThinkTags;
-use crate::manifest::{Recorded, StoredCall};
+use crate::receipt::manifest::{Recorded, StoredCall};
+use crate::reduce::converted::ConvertedTools;
 use crate::reduce::without_reasoning;
 use crate::tokens::{BilledInput, text_tokens};
 

@@ -4,9 +4,9 @@
 //! call, and `steps.last` has the receipt and the billed input of the last call. Only the `sent` endpoint
 //! reads these records: no window depends on them.
 
-use crate::fields::with_field;
+use crate::json::fields::with_field;
 use crate::json::{get_field, string};
-use crate::manifest::StoredCall;
+use crate::receipt::manifest::StoredCall;
 use crate::reply::report::count;
 use crate::stored::{Stored, kind};
 

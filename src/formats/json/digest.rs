@@ -4,7 +4,7 @@
 //! The log and the archive keep these digests, so they must never change.
 //!
 //! The text is read once, by recursion. So its depth must have been checked (see
-//! [`json_check`](super::json_check)). Text that is not JSON gives some digest, but never causes a panic.
+//! [`check`](crate::json::check)). Text that is not JSON gives some digest, but never causes a panic.
 
 use std::borrow::Cow;
 use std::iter::from_fn;
@@ -12,7 +12,7 @@ use std::iter::from_fn;
 use memchr::memchr2;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::json::string;
+use crate::json::string;
 
 /// Seeds that tell apart values of different kinds with the same content. Strings have none.
 const SCALAR: u64 = 1;
@@ -22,24 +22,24 @@ const FIELD: u64 = 4;
 const OBJECT: u64 = 5;
 
 /// The digest of one JSON value.
-pub(super) fn digest(json: &str) -> u64 {
+pub(crate) fn digest(json: &str) -> u64 {
     let mut rest = json;
     value(&mut rest)
 }
 
 /// The digest of a string with this content.
-pub(super) fn of_string(content: &str) -> u64 {
+pub(crate) fn of_string(content: &str) -> u64 {
     xxh3_64(content.as_bytes())
 }
 
 /// The digest of an array, from those of its items.
-pub(super) fn of_array(items: impl Iterator<Item = u64>) -> u64 {
+pub(crate) fn of_array(items: impl Iterator<Item = u64>) -> u64 {
     let (count, all) = items.fold((0, 0), |(count, all), item| (count + 1, pair(ITEM, all, item)));
     pair(ARRAY, count, all)
 }
 
 /// The digest of an object, from those of its names and values. A sum does not depend on their order.
-pub(super) fn of_object(fields: impl Iterator<Item = (u64, u64)>) -> u64 {
+pub(crate) fn of_object(fields: impl Iterator<Item = (u64, u64)>) -> u64 {
     let (count, all) = fields.fold((0, 0_u64), |(count, all), (name, value)| {
         (count + 1, all.wrapping_add(pair(FIELD, name, value)))
     });

@@ -1,10 +1,10 @@
 //! Gives stored messages back as they were sent.
 
-use super::Format;
-use super::bare::{as_sent, without_type};
-use super::json::fields_of;
-use super::shape::{Shape, is_item_alone};
-use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, is_call, text_alone};
+use crate::Format;
+use crate::json::fields_of;
+use crate::stored::bare::{as_sent, without_type};
+use crate::stored::shape::{Shape, is_item_alone};
+use crate::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, is_call, text_alone};
 
 /// The message in the shape of `format`, as JSON. If it was sent in that shape, the result is what was sent,
 /// with the same bytes every time. `None` if it does not have that shape, so that it must be translated.

@@ -7,12 +7,12 @@
 
 use std::borrow::Cow;
 
-use super::fields::{is_spelling, with_field};
-use super::json::{Field, fields_of, get_field, string};
+use crate::json::fields::{is_spelling, with_field};
+use crate::json::{Field, fields_of, get_field, string};
 use fastpaca_conversation::MAX_KIND_BYTES;
 
 /// The `type` that a part was sent with, or `null`.
-pub(super) const SENT_TYPE: &str = "sent_type";
+pub(crate) const SENT_TYPE: &str = "sent_type";
 
 /// Fields that hold the content of a Gemini part. If a part has several fields, one of these names its type.
 const GEMINI: [&str; 9] = [
@@ -28,7 +28,7 @@ const GEMINI: [&str; 9] = [
 ];
 
 /// The type for a part of Gemini. Thoughts are texts with `"thought": true`.
-pub(super) fn gemini(part: &str) -> Cow<'_, str> {
+pub(crate) fn gemini(part: &str) -> Cow<'_, str> {
     let given = || fields_of(part).filter(|field| field.value != "null");
     let known = given().find_map(|field| GEMINI.into_iter().find(|name| is_spelling(name, &field.name)));
     let unknown = || given().find(|field| !field.name.starts_with("thought")).map(|field| field.name);
@@ -41,7 +41,7 @@ pub(super) fn gemini(part: &str) -> Cow<'_, str> {
 }
 
 /// The type for a part of Bedrock, which has only one field.
-pub(super) fn bedrock(part: &str) -> Cow<'_, str> {
+pub(crate) fn bedrock(part: &str) -> Cow<'_, str> {
     let mut given = fields_of(part).filter(|field| field.value != "null").map(|field| field.name);
     let first = given.next().unwrap_or_default();
     // Other programs add fields of their own, such as an index.
@@ -55,14 +55,14 @@ fn usable(name: Cow<'_, str>) -> Cow<'_, str> {
 }
 
 /// Adds a type as the first field of an object.
-pub(super) fn with_type(part: &str, kind: &str) -> String {
+pub(crate) fn with_type(part: &str, kind: &str) -> String {
     let rest = part.trim_start().strip_prefix('{').unwrap_or(part);
     let comma = if rest.trim_start().starts_with('}') { "" } else { "," };
     format!(r#"{{"type":"{kind}"{comma}{rest}"#)
 }
 
 /// Undoes [`with_type`]. Returns the part and its type.
-pub(super) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
+pub(crate) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
     let is_type = |field: &Field<'_>| field.name == "type";
     let Some(kind) = fields_of(part).find(is_type) else { return (part.into(), Cow::Borrowed("")) };
     let kind_name = string(kind.value).unwrap_or_default();
@@ -72,13 +72,13 @@ pub(super) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
 }
 
 /// Gives a part another type, and records the one that it had.
-pub(super) fn retyped(part: &str, kind: &str) -> String {
+pub(crate) fn retyped(part: &str, kind: &str) -> String {
     let sent = get_field(part, "type").unwrap_or("null");
     with_type(&with_field(&with_field(part, &["type"], None), &[SENT_TYPE], Some(sent)), kind)
 }
 
 /// Undoes [`retyped`]. Any other part is returned as it is.
-pub(super) fn as_sent(part: &str) -> Cow<'_, str> {
+pub(crate) fn as_sent(part: &str) -> Cow<'_, str> {
     let Some(sent) = get_field(part, SENT_TYPE) else { return Cow::Borrowed(part) };
     let sent = Some(sent).filter(|sent| *sent != "null");
     Cow::Owned(with_field(&with_field(part, &[SENT_TYPE], None), &["type"], sent))

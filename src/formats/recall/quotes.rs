@@ -9,8 +9,8 @@ use fastpaca_conversation::{Speaker, ToolRef, inspect_part};
 
 use crate::json::get_field;
 use crate::recall::HEADING;
-use crate::redacted::is_redacted;
 use crate::stored::Stored;
+use crate::stored::redacted::is_redacted;
 
 /// How much of a message is recalled text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,9 +77,9 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::converted::ConvertedTools;
     use crate::recall::{Recallable, Recalled, Searched};
-    use crate::redacted::placeholder;
+    use crate::reduce::converted::ConvertedTools;
+    use crate::stored::redacted::placeholder;
 
     fn body(role: &str, parts: Value) -> String {
         format!(r#""role":"{role}","parts":{parts},"metadata":{{}}"#)

@@ -3,6 +3,10 @@
 //! The grammar is not checked again. Text that is not JSON ends a walk early or gives wrong pieces, but never
 //! causes a panic.
 
+pub mod check;
+pub(crate) mod digest;
+pub(crate) mod fields;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -63,7 +67,7 @@ pub fn string(json: &str) -> Option<Cow<'_, str>> {
 
 /// The length of the JSON string that begins here, with its quotes. `None` if it does not end. Texts have
 /// many more escapes than quotes within them, so the search is for quotes only.
-pub(super) fn string_len(json: &[u8]) -> Option<usize> {
+pub(crate) fn string_len(json: &[u8]) -> Option<usize> {
     let mut at = 1;
     loop {
         let quote = at + memchr(b'"', json.get(at..)?)?;
@@ -76,7 +80,7 @@ pub(super) fn string_len(json: &[u8]) -> Option<usize> {
 }
 
 /// What [`tokens`] finds.
-pub(super) enum Token {
+pub(crate) enum Token {
     /// An object or an array begins.
     Open,
     Close,
@@ -86,7 +90,7 @@ pub(super) enum Token {
 
 /// The brackets and string values of JSON text at any depth, each with the name of its field as it is
 /// written. The name is empty for the items of an array.
-pub(super) fn tokens(json: &str) -> impl Iterator<Item = (&str, Token)> {
+pub(crate) fn tokens(json: &str) -> impl Iterator<Item = (&str, Token)> {
     let bytes = json.as_bytes();
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -112,7 +116,7 @@ pub(super) fn tokens(json: &str) -> impl Iterator<Item = (&str, Token)> {
 }
 
 /// The string values of JSON text at any depth, as JSON, each with the name of its field.
-pub(super) fn strings(json: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn strings(json: &str) -> impl Iterator<Item = (&str, &str)> {
     tokens(json).filter_map(
         |(name, token)| if let Token::String(at) = token { Some((name, &json[at])) } else { None },
     )

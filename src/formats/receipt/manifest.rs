@@ -15,7 +15,7 @@ use fastpaca_conversation::{CHECK_BITS, Fate, Manifest, Reason, Reductions, Stre
 
 use crate::Format;
 use crate::fallback::{SEPARATOR, Step};
-use crate::fields::{literal, with_field};
+use crate::json::fields::{literal, with_field};
 use crate::json::get_field;
 use crate::receipt::text_in;
 use crate::reply::report::{Usage, count};

@@ -1,16 +1,22 @@
 //! Reads the stored form of a message.
 
+pub mod approvals;
+pub(crate) mod bare;
+pub mod date;
+pub mod original;
+pub mod redacted;
+pub(crate) mod shape;
+pub mod timed;
+
 use std::borrow::Cow;
 
-use super::Format;
-use super::bare::SENT_TYPE;
-use super::date::is_date;
-use super::json::{Field, fields_of, items, string};
-use super::providers::ai_sdk::v4::ADDED_PART;
-use super::timed;
+use self::bare::SENT_TYPE;
+use self::date::is_date;
+use crate::Format;
+use crate::json::{Field, fields_of, items, string};
 
 /// Where a message had its parts, if the message itself does not show it. See the table in
-/// [`formats`](super).
+/// [`formats`](crate).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SentAs {
     Content,
@@ -49,11 +55,17 @@ impl SentAs {
 const EXTRA_TEXT_FIELDS: [&str; 3] = [r#""refusal""#, r#""reasoning_content""#, r#""reasoning""#];
 
 /// Stored `metadata` of a message that had none. To a JSON parser, the next two constants mean the same.
-pub(super) const NO_METADATA: &str = "{}";
+pub(crate) const NO_METADATA: &str = "{}";
 /// Stored `metadata` of a `UIMessage` that was sent with an empty object.
-pub(super) const EMPTY_METADATA: &str = "{ }";
+pub(crate) const EMPTY_METADATA: &str = "{ }";
 /// Stored `metadata` of a `UIMessage` that was sent with `null`.
-pub(super) const NULL_METADATA: &str = "{  }";
+pub(crate) const NULL_METADATA: &str = "{  }";
+
+/// The part that is stored for a message of AI SDK 4 with files and without parts, which the planner would
+/// otherwise skip. The space before the brace distinguishes it from a part that a client sent.
+pub(crate) const ADDED_PART: &str = r#"{"type":"text","text":"" }"#;
+/// The type of the part of a system message of Kimi that has no content, and only loads tools.
+pub(crate) const LOADED_TOOLS: &str = "loaded_tools";
 
 /// The fields of a stored message. Every value is as it was written.
 #[derive(Clone, Debug)]
@@ -118,7 +130,7 @@ impl<'a> Stored<'a> {
         if self.parts == [ADDED_PART] { &[] } else { &self.parts }
     }
 
-    /// The line that a model reads before the message, if it is [timed](crate::timed).
+    /// The line that a model reads before the message, if it is [timed](crate::stored::timed).
     pub(crate) fn time_line(&self) -> Option<String> {
         timed::line(&self.role, self.metadata, || self.created_at)
     }
@@ -144,7 +156,7 @@ pub(crate) fn extra_text<'a>(
 }
 
 /// The format that a JSON value names.
-pub(super) fn format_in(json: &str) -> Option<Format> {
+pub(crate) fn format_in(json: &str) -> Option<Format> {
     Format::parse(&string(json)?)
 }
 

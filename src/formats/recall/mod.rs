@@ -4,17 +4,19 @@
 //! A message's text is the same as in a summary input. So it has no reasoning, metadata or parts for user
 //! interfaces. The tool's own calls and results are left out, or each search would find the previous search.
 
+pub mod quotes;
+
 use std::collections::BTreeMap;
 
 use fastpaca_conversation::{Location, Source, SourceKind, SummaryInputLimits};
 use jiff::Timestamp;
 
-use crate::converted::ConvertedTools;
-use crate::date::date;
-use crate::fields::literal;
+use crate::json::fields::literal;
+use crate::reduce::converted::ConvertedTools;
 use crate::request::{SummaryInput, ToolPart};
 use crate::search::rank::{Query, Text};
 use crate::stored::Stored;
+use crate::stored::date::date;
 
 /// The name of the tool.
 pub const TOOL: &str = "recall_conversation";

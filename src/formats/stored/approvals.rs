@@ -4,9 +4,9 @@
 
 use std::borrow::Cow;
 
-use super::fields::with_field;
-use super::json::{get_field, items};
-use super::stored::kind;
+use crate::json::fields::with_field;
+use crate::json::{get_field, items};
+use crate::stored::kind;
 
 /// The message without its approvals. `None` if it has nothing else.
 pub fn without_approvals(body: &str) -> Option<Cow<'_, str>> {

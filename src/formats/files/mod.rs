@@ -4,15 +4,18 @@
 //! Only the JSON string with the content is replaced. So a message keeps its shape in every format, and
 //! putting the string back restores it byte for byte.
 
+pub(crate) mod base64;
+pub(crate) mod media_type;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
-use super::json::{Token, string, tokens};
-use super::media_type::{Clues, extension_of_type, is_text_type, type_of_content, type_of_extension};
-use super::tokens::base64::Base64;
+use self::base64::Base64;
+use self::media_type::{Clues, extension_of_type, is_text_type, type_of_content, type_of_extension};
+use crate::json::{Token, string, tokens};
 
 /// Fields that may hold the content of a file.
 const CONTENT: [&str; 12] = [

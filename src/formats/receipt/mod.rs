@@ -2,8 +2,14 @@
 //!
 //! The text is the window's digest in hexadecimal and its sizes in decimal, separated by dots:
 //! `5c1e09aa.12.840`. A window for a whole request adds the tokens reserved for the instructions and tools,
-//! and for the output. The [manifest](crate::manifest) follows. After a rejection, the receipt ends with an
-//! [`Attempt`](crate::fallback::Attempt). Messages store this text, so its spelling must never change.
+//! and for the output. The [manifest](crate::receipt::manifest) follows. After a rejection, the receipt ends
+//! with an [`Attempt`](crate::fallback::Attempt). Messages store this text, so its spelling must never
+//! change.
+
+pub mod manifest;
+pub mod overflow;
+pub mod steps;
+pub mod unread;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,9 +17,8 @@ use std::fmt;
 use fastpaca_conversation::{Receipt, inspect_part};
 
 use crate::fallback::SEPARATOR;
-use crate::fields::with_field;
+use crate::json::fields::with_field;
 use crate::json::{get_field, string};
-use crate::manifest;
 use crate::stored::Stored;
 
 /// The field of a chunk with which a writer records the request of a streamed reply.

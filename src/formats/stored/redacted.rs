@@ -10,8 +10,8 @@
 
 use bytes::Bytes;
 
-use super::json::get_field;
-use super::stored::{Stored, kind};
+use crate::json::get_field;
+use crate::stored::{Stored, kind};
 use fastpaca_conversation::{
     Hints, MessageMeta, NewMessage, PartFacts, PartMeta, REDACTED_PART, RoleKind, Speaker, ToolRef,
     inspect_part, names_of_call,
@@ -120,9 +120,9 @@ fn redacted_part(part: &str, tool: ToolRef) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Format;
-    use super::super::original::Original;
     use super::*;
+    use crate::Format;
+    use crate::stored::original::Original;
 
     fn redacted(body: &str) -> String {
         let placeholder = placeholder(body).expect("a stored message");

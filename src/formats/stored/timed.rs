@@ -13,9 +13,9 @@ use fastpaca_conversation::Speaker;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 
-use crate::date::date;
-use crate::fields::with_field;
+use crate::json::fields::with_field;
 use crate::json::{get_field, string};
+use crate::stored::date::date;
 
 /// Whether metadata has `"window": {"timed": true}`.
 pub fn is_timed(metadata: &str) -> bool {

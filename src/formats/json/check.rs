@@ -22,7 +22,7 @@ pub enum TextFault {
 
 /// Runs the checks that the module describes. `wraps` is the number of levels that the body may have around
 /// the stored JSON. Returns the text and its nesting depth.
-pub fn check(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
+pub fn check_json(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
     let depth_max = KEPT_DEPTH_MAX + wraps;
     let text = std::str::from_utf8(bytes).map_err(|error| TextFault::NotUtf8(error.valid_up_to()))?;
     let mut depth = 0_usize;
@@ -102,21 +102,21 @@ mod tests {
         for wraps in 0..3 {
             let depth_max = KEPT_DEPTH_MAX + wraps;
             let deepest = nested(depth_max);
-            assert_eq!(check(deepest.as_bytes(), wraps), Ok((deepest.as_str(), depth_max)));
+            assert_eq!(check_json(deepest.as_bytes(), wraps), Ok((deepest.as_str(), depth_max)));
             let rejected = Err(TextFault::TooDeep { depth_max, at: depth_max });
-            assert_eq!(check(nested(depth_max + 1).as_bytes(), wraps), rejected);
-            assert_eq!(check(nested(100_000).as_bytes(), wraps), rejected);
+            assert_eq!(check_json(nested(depth_max + 1).as_bytes(), wraps), rejected);
+            assert_eq!(check_json(nested(100_000).as_bytes(), wraps), rejected);
         }
         let in_string = format!("{{\"a\":\"{}\"}}", "[".repeat(1_000));
-        assert_eq!(check(in_string.as_bytes(), 0), Ok((in_string.as_str(), 1)));
+        assert_eq!(check_json(in_string.as_bytes(), 0), Ok((in_string.as_str(), 1)));
         let wide = format!("[{}]", vec!["[]"; 1_000].join(","));
-        assert_eq!(check(wide.as_bytes(), 0), Ok((wide.as_str(), 2)));
+        assert_eq!(check_json(wide.as_bytes(), 0), Ok((wide.as_str(), 2)));
     }
 
     #[test]
     fn half_a_surrogate_pair_is_named() {
         for good in [r#""\ud83d\ude00""#, r#""\u00e9""#, r#""\\ud83d""#, r#""\\\\ud83d x""#, r#""a\nb""#] {
-            assert_eq!(check(good.as_bytes(), 0), Ok((good, 0)));
+            assert_eq!(check_json(good.as_bytes(), 0), Ok((good, 0)));
         }
         for (bad, escape) in [
             (r#""\ud83d""#, r"\ud83d"),
@@ -125,7 +125,7 @@ mod tests {
             (r#"["\ud83d\ud83d\ude00"]"#, r"\ud83d"),
             (r#"{"\udc00":1}"#, r"\udc00"),
         ] {
-            let Err(TextFault::LoneSurrogate { escape: found, .. }) = check(bad.as_bytes(), 0) else {
+            let Err(TextFault::LoneSurrogate { escape: found, .. }) = check_json(bad.as_bytes(), 0) else {
                 panic!("{bad} passed");
             };
             assert_eq!(found, escape);
@@ -135,12 +135,12 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_cause_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = check(&bytes, 0);
+            let _ = check_json(&bytes, 0);
         }
 
         #[test]
         fn no_quoting_causes_a_panic(text in r#"[\[\]{}"\\uda0-9 ]{0,60}"#) {
-            let _ = check(text.as_bytes(), 0);
+            let _ = check_json(text.as_bytes(), 0);
         }
 
         /// The check rejects no text that a reader accepts, and rejects every lone surrogate that a reader
@@ -149,7 +149,7 @@ mod tests {
         fn agrees_with_a_reader(text in r#""([ab"\\/]|\\\\|\\"|\\u[dD][89cCdD][0-9]{2}|\\u00[0-9]{2}){0,8}""#) {
             let read = serde_json::from_str::<String>(&text).is_ok();
             let grammar = serde_json::from_str::<&serde_json::value::RawValue>(&text).is_ok();
-            let checked = check(text.as_bytes(), 0).is_ok();
+            let checked = check_json(text.as_bytes(), 0).is_ok();
             prop_assert!(!read || checked, "rejected a good text");
             prop_assert!(!(grammar && !read && checked), "passed a text with half a pair");
         }

@@ -9,15 +9,15 @@ use std::borrow::Cow;
 
 use fastpaca_conversation::{Speaker, ToolRef};
 
-use super::Format;
-use super::event_id::own_id;
-use super::fields::with_field;
-use super::hints::is_pinned;
-use super::intake::Message;
-use super::json::{fields_of, get_field};
-use super::json_digest::digest;
-use super::stored::Stored;
-use super::timed::is_timed;
+use crate::Format;
+use crate::intake::Message;
+use crate::intake::event_id::own_id;
+use crate::intake::hints::is_pinned;
+use crate::json::digest::digest;
+use crate::json::fields::with_field;
+use crate::json::{fields_of, get_field};
+use crate::stored::Stored;
+use crate::stored::timed::is_timed;
 
 /// Keys of a message's metadata in which the server and the adapters describe its content.
 pub const RESERVED_KEYS: [&str; 5] = ["reply", "interrupted", "langchain", "openai_agents", "pydantic_ai"];
