@@ -21,9 +21,9 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::super::Format;
-use super::super::redacted::placeholder;
 use super::{Change, RequestInput, Shown, Target, Unready, request};
 use crate::providers::rules;
+use crate::stored::redacted::placeholder;
 use fastpaca_conversation::REDACTED_PART;
 use odd::ODD;
 use sdk::{EVENTS, Event, Talk, stored};

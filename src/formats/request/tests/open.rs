@@ -6,11 +6,11 @@ use proptest::sample::Index;
 use serde_json::{Value, json};
 
 use super::super::super::Format;
-use super::super::super::original::original;
 use super::super::{Change, Target};
 use super::rare::{asked, bodies, said, user_message};
 use super::sdk::{Event, Talk, stored};
 use super::{ROUNDS, changes, made, messages, shown, written};
+use crate::stored::original::original;
 
 /// Adds something that no provider has invented yet to a message, or puts an item instead.
 fn invent(sent: &mut Vec<Value>, at: usize, kind: u8, name: &str, format: Format) {

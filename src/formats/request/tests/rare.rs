@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::super::super::Format;
-use super::super::super::original::original;
 use super::super::{Unready, request};
 use super::sdk::stored;
 use super::{made, messages, shown, window};
+use crate::stored::original::original;
 
 pub(super) fn said(role: &str, content: Value) -> Value {
     json!({"role": role, "content": content})
