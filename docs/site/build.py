@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -58,6 +59,22 @@ def convert(text: str) -> str:
     return re.sub(r"(\]\([^():#\s]+/)\)", r"\1README.md)", "\n".join(lines) + "\n")
 
 
+def with_numbered_anchors(text: str) -> str:
+    """Gives a repeated heading the anchor that it has on GitHub, such as `turn-1`. Python-Markdown's is `turn_1`."""
+    seen: Counter[str] = Counter()
+
+    def anchored(block: re.Match[str]) -> str:
+        if block["title"] is None:
+            return block[0]
+        slug = re.sub(r"[^\w -]", "", block["title"].lower()).replace(" ", "-")
+        number = seen[slug]
+        seen[slug] += 1
+        return f'<a id="{slug}-{number}"></a>\n\n{block[0]}' if number else block[0]
+
+    # Code blocks match too, so that their comments are not taken for headings.
+    return re.sub(r"^```(?s:.*?)^```|^#+ (?P<title>.+)", anchored, text, flags=re.MULTILINE)
+
+
 def stage(source: Path) -> None:
     copy = PAGES / source.relative_to(ROOT)
     if copy.exists():
@@ -66,7 +83,7 @@ def stage(source: Path) -> None:
     shutil.copyfile(source, copy)
     if source.suffix == ".md":
         text = source.read_text()
-        copy.write_text(convert(text))
+        copy.write_text(with_numbered_anchors(convert(text)))
         for target in links(source, text):
             stage(target)
 
