@@ -1,11 +1,10 @@
-//! Programs written from the manual of a release keep working.
+//! Programs written from the manual of the last release keep working.
 //!
-//! `tests/released/manual-VERSION.txt` has the examples of each page, after a line `=== PAGE`. Never edit
-//! these files. The `sh` examples run here, and the packages' tests run the others. To add a release:
+//! `tests/released/manual.txt` has the examples of each page, after a line `=== PAGE`. The `sh` examples run
+//! here, and the packages' tests run the others. A release replaces the file:
 //!
 //!     cargo test --test docs keep_this_manual -- --ignored
 
-use std::collections::HashSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,6 +13,8 @@ use support::process::Process;
 
 use crate::examples::{can_run_shell_examples, check_shell, examples, run_shell, start_server};
 use crate::{pages, root};
+
+const MANUAL: &str = "tests/released/manual.txt";
 
 /// Edits the first user message of the conversation that has changed last, so that all later ones get new
 /// seqs. It is rejected while a reply is open.
@@ -27,34 +28,12 @@ const SWITCH_BACK: &str = r#"curl -s -o /dev/null "$changed/switch" --json "{\"t
 /// Pages whose examples depend on one state of a chat: its version, its exact seqs, or a list of its texts.
 const NAME_A_STATE: [&str; 5] =
     ["api/queue.md", "api/recovery.md", "api/sync.md", "api/versions.md", "quickstart.md"];
-/// Pages that show a text for models, which a later release has reworded. They only have to succeed.
-const REWORDED: [&str; 3] = [
-    "manual-0.3.0.txt/docs/api/recall.md",
-    "manual-0.4.0.txt/docs/api/recall.md",
-    "manual-0.5.0.txt/docs/api/recall.md",
-];
 
-/// The pages of each release. A page is left out if another release has the same `sh` examples and output.
-fn manuals() -> Vec<Vec<(PathBuf, String)>> {
-    let files = fs::read_dir(root().join("tests/released")).unwrap().map(|entry| entry.unwrap().path());
-    let is_manual = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("manual-");
-    let pages_of = |path: PathBuf| {
-        let text = format!("\n{}", fs::read_to_string(&path).unwrap());
-        let pages = text.split("\n=== ").skip(1).map(|page| page.split_once('\n').unwrap());
-        pages.map(|(page, text)| (Path::new(path.file_name().unwrap()).join(page), text.to_owned())).collect()
-    };
-    let mut paths: Vec<PathBuf> = files.filter(is_manual).collect();
-    paths.sort();
-    let mut manuals: Vec<Vec<(PathBuf, String)>> = paths.into_iter().map(pages_of).collect();
-    assert!(manuals.len() >= 2);
-    let mut seen = HashSet::new();
-    for pages in manuals.iter_mut().rev() {
-        pages.retain(|(_, text)| {
-            let examples = examples(text, "sh");
-            seen.insert(String::from_iter(examples.iter().map(|it| format!("{}{:?}", it.code, it.shown))))
-        });
-    }
-    manuals
+/// The pages of the last release's manual, each with its name.
+fn released_pages() -> Vec<(PathBuf, String)> {
+    let text = format!("\n{}", fs::read_to_string(root().join(MANUAL)).unwrap());
+    let pages = text.split("\n=== ").skip(1).map(|page| page.split_once('\n').unwrap());
+    pages.map(|(page, text)| (Path::new(MANUAL).join(page), text.to_owned())).collect()
 }
 
 /// Runs the `sh` examples of a page, each followed by `change`. Describes those that get an error response.
@@ -65,37 +44,32 @@ fn failures(server: &Process, dir: &Path, page: &Path, text: &str, change: &str)
 }
 
 #[test]
-fn the_shell_examples_of_every_release_print_what_its_pages_showed() {
+fn the_shell_examples_of_the_last_release_print_what_its_pages_showed() {
     if !can_run_shell_examples() {
         return;
     }
+    let dir = tempfile::tempdir().unwrap();
+    let server = start_server(dir.path());
     let mut checked = 0;
-    for pages in &manuals() {
-        let dir = tempfile::tempdir().unwrap();
-        let server = start_server(dir.path());
-        for (page, text) in pages {
-            if REWORDED.iter().any(|name| page.ends_with(name)) {
-                assert_eq!(failures(&server, dir.path(), page, text, ""), [""; 0]);
-            } else {
-                checked += check_shell(&server, dir.path(), page, text);
-            }
-        }
+    for (page, text) in released_pages() {
+        checked += check_shell(&server, dir.path(), &page, &text);
     }
-    assert!(checked > 150, "only {checked} examples were found");
+    assert!(checked > 60, "only {checked} examples were found");
 }
 
 /// Their output has other seqs then, so they only have to succeed.
 #[test]
-fn the_shell_examples_of_every_release_succeed_after_an_edit_or_a_switch() {
+fn the_shell_examples_of_the_last_release_succeed_after_an_edit_or_a_switch() {
+    if !can_run_shell_examples() {
+        return;
+    }
     let mut failed = Vec::new();
-    for pages in manuals().iter().filter(|_| can_run_shell_examples()) {
-        for change in [EDIT.to_owned(), format!("{EDIT}{SWITCH_BACK}")] {
-            let dir = tempfile::tempdir().unwrap();
-            let server = start_server(dir.path());
-            for (page, text) in pages {
-                if examples(text, "sh").len() > 1 && !NAME_A_STATE.iter().any(|name| page.ends_with(name)) {
-                    failed.extend(failures(&server, dir.path(), page, text, &change));
-                }
+    for change in [EDIT.to_owned(), format!("{EDIT}{SWITCH_BACK}")] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = start_server(dir.path());
+        for (page, text) in released_pages() {
+            if examples(&text, "sh").len() > 1 && !NAME_A_STATE.iter().any(|name| page.ends_with(name)) {
+                failed.extend(failures(&server, dir.path(), &page, &text, &change));
             }
         }
     }
@@ -123,6 +97,5 @@ fn keep_this_manual() {
             write!(manual, "=== {}\n\n{kept}", page.display()).unwrap();
         }
     }
-    fs::write(root().join(format!("tests/released/manual-{}.txt", env!("CARGO_PKG_VERSION"))), manual)
-        .unwrap();
+    fs::write(root().join(MANUAL), manual).unwrap();
 }

@@ -7,9 +7,9 @@ from prompts import Prompt
 from provider import Provider, Says
 
 
-def manual_model(thinks: bool = True) -> Provider:
+def manual_model() -> Provider:
     """Calls the first tool that it is offered, and then reports the result. Looks for the user's name in its input."""
-    return Provider(lambda prompt: Says(uuid.uuid4().hex[:8], *respond(prompt), thinking_tokens=30 * thinks))
+    return Provider(lambda prompt: Says(uuid.uuid4().hex[:8], *respond(prompt), thinking_tokens=30))
 
 
 def respond(prompt: Prompt) -> tuple[str, list[tuple[str, dict[str, str]]]]:

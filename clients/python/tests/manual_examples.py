@@ -14,11 +14,11 @@ EXAMPLE = re.compile(r"^```python\n(.*?)^```\n(?:```text\n(.*?)^```)?", re.MULTI
 
 
 def pages():
-    """The examples of each page by its name. Those of a release are left out if a newer manual has the same."""
+    """The examples of each page by its name. Those of the last release are left out if they are unchanged."""
     texts = {str(page.relative_to(ROOT)): page.read_text() for page in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]}
-    for manual in sorted(ROOT.glob("tests/released/manual-*.txt"), reverse=True):
-        for page in re.split(r"^=== ", manual.read_text(), flags=re.MULTILINE)[1:]:
-            texts[f"{manual.stem}/{page.split()[0]}"] = page
+    released = (ROOT / "tests/released/manual.txt").read_text()
+    for page in re.split(r"^=== ", released, flags=re.MULTILINE)[1:]:
+        texts[f"released/{page.split()[0]}"] = page
     found = {}
     for name, text in texts.items():
         if (examples := EXAMPLE.findall(text)) and examples not in found.values():

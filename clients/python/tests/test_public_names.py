@@ -1,6 +1,6 @@
-"""The package keeps every public name that a release has had. These are in `released-names.txt`.
+"""The package keeps every public name of the last release. These are in `released-names.txt`.
 
-Before a release, add its names to that file:
+If the changelog removes a name under "Action needed", delete its lines. A release replaces the file:
 
     python clients/python/tests/test_public_names.py
 """
@@ -56,9 +56,9 @@ def unpacked(function, annotation):
 
 def test_no_released_name_is_gone():
     missing = set(RELEASED.read_text().split()) - public_names(sys.path)
-    assert not missing, f"programs written against a release need {sorted(missing)}"
+    assert not missing, f"programs written against the last release need {sorted(missing)}"
 
 
 if __name__ == "__main__":
-    names = {*RELEASED.read_text().split(), *public_names([Path(__file__).parents[1]])}
+    names = public_names([Path(__file__).parents[1]])
     RELEASED.write_text("".join(f"{name}\n" for name in sorted(names)))

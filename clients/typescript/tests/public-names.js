@@ -1,4 +1,4 @@
-// Lists the public names of a built package. Before a release, add them to the names of the earlier ones:
+// Lists the public names of a built package. A release replaces `released-names.txt` with them:
 //
 //   cd clients/typescript && npx tsc && node tests/public-names.js
 
@@ -62,6 +62,6 @@ export function publicNames(folder) {
 }
 
 if (process.argv[1] === import.meta.filename) {
-  const names = new Set([...releasedNames(), ...publicNames(resolve(import.meta.dirname, ".."))]);
+  const names = publicNames(resolve(import.meta.dirname, ".."));
   writeFileSync(RELEASED, `${[...names].sort().join("\n")}\n`);
 }

@@ -3,7 +3,7 @@
 // Each example sees the variables of those above it, and components in `tsx` also see each other. A page may have a
 // frame here, such as `docs-guides-ai-sdk.ts`, which defines what the page leaves to the reader, and checks the results.
 // The examples take the place of its marker.
-// The manuals of earlier releases, in `tests/released`, have their frames with them.
+// The last release's manual, `tests/released/manual.txt`, contains its frames.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -61,9 +61,7 @@ for (const page of ["README.md", "clients/typescript/README.md", ...guides.map((
     existsSync(frame) ? readFileSync(frame, "utf8") : undefined,
   );
 }
-const released = join(repository, "tests/released");
-for (const file of readdirSync(released).filter((name) => name.startsWith("manual-"))) {
-  for (const text of readFileSync(join(released, file), "utf8").split(/^=== /m).slice(1)) {
-    write(`${file.slice("manual-".length, -".txt".length)}/${text.split("\n", 1)[0]}`, text, FRAME.exec(text)?.[1]);
-  }
+const released = readFileSync(join(repository, "tests/released/manual.txt"), "utf8");
+for (const text of released.split(/^=== /m).slice(1)) {
+  write(`released/${text.split("\n", 1)[0]}`, text, FRAME.exec(text)?.[1]);
 }
