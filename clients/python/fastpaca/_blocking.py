@@ -252,7 +252,6 @@ class Fastpaca(Client):
     events = iterating(AsyncFastpaca.events)
     download = blocking(AsyncFastpaca.download)
     window = blocking(AsyncFastpaca.window)
-    compact = blocking(AsyncFastpaca.compact)
     rewind = blocking(AsyncFastpaca.rewind)
     delete = blocking(AsyncFastpaca.delete)
     erase = blocking(AsyncFastpaca.erase)

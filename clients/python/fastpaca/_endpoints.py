@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
@@ -17,8 +17,8 @@ import httpx2
 from . import _server
 from ._data.cache import CACHE_BYTES, Cache
 from ._data.ids import Id, conversation_id
-from ._data.messages import annotated, has_result, is_marker
-from ._http import ATTEMPTS_MAX, Http, Refused, links, path, patient, present, tokens
+from ._data.messages import annotated, has_result
+from ._http import Http, Refused, links, path, patient, present, tokens
 from ._http.errors import ignoring
 from ._http.pages import PAGE_MAX, full_page, list_query, only_owned
 from ._http.transport import Received, node_urls, pause
@@ -412,41 +412,6 @@ class Endpoints(Client):
         if read.body.get("unread_reasoning_tokens"):
             self._http.warn_once("unread_reasoning", budget.UNREAD_REASONING)
         return read
-
-    async def compact(
-        self, conversation: Id, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
-    ) -> None:
-        """Replaces the older events in the window with a summary, if the window `needs_compaction`.
-
-        New programs should use `conversation(id, summarise=...)`, which lets the server choose the range.
-
-        Args:
-            summarise: Receives the current summaries and the events after them, and returns the new summary.
-            keep: How many of the newest events are not summarised. Defaults to 20.
-        """
-        for attempt in range(1, ATTEMPTS_MAX + 1):
-            window = await self.window(conversation)
-            if not window["needs_compaction"]:
-                return
-            summaries = [m for m in window["messages"] if "to_seq" in m and not is_marker(m)]
-            covered = max((message["to_seq"] for message in summaries), default=0)
-            to_seq = (await self.get(conversation))["last_seq"] - keep
-            if to_seq <= covered:
-                return
-            events = [e async for e in self.events(conversation, covered + 1, to_seq, include_taken_back=False)]
-            if not events:
-                return
-            text = await self._http.runtime.call(summarise, summaries + events)
-            replacement = [{"role": "system", "content": text}]
-            body = {"from_seq": 1, "to_seq": to_seq, "replacement": replacement, "read_version": window["version"]}
-            try:
-                await self._http.json("POST", path(conversation, "compact"), body)
-                return
-            except Refused as rejection:
-                # Try again, up to `ATTEMPTS_MAX` attempts, if the summarised events changed while the summary was being
-                # written.
-                if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
-                    raise
 
     async def rewind(self, /, conversation: Id, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
         """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`.

@@ -230,17 +230,12 @@ class BatchOptions(EventOptions, total=False):
     if_replying: IfReplying | Literal["queue"] | None
     """What happens if you append a user message or rewind while a reply is streaming. `"reject"`, the default, raises
     `Refused` with the code `replying`. `"stop"` stops the reply first, `"proceed"` appends anyway, and `"queue"` keeps
-    the message in a queue until the current turn has ended. An append that rewinds (`rewind_to`, `replace`) supports
-    only `"reject"` and `"stop"`. An append with neither a user message nor a rewind proceeds at once."""
+    the message in a queue until the current turn has ended. An append with `rewind_to` supports only `"reject"` and
+    `"stop"`. An append with neither a user message nor a rewind proceeds at once."""
 
     rewind_to: int | None
     """Removes all events after this seq from the transcript before appending, in one atomic write, as when a user edits
     a message. `-N` removes the newest N events. The removed events stay in the log. By default, nothing is rewound."""
-
-    replace: bool
-    """If a message has the `id` of a stored message but other content, first rewinds the stored message and everything
-    after it. Defaults to `False`, which rejects such a message. IDs are compared only with a `format`, so `True`
-    requires a `format`. New programs should use `rewind_to` or `edit`."""
 
     keep_ids: bool
     """Turns off deduplication by message ID: every message is appended, even if its `id` is already stored. The IDs are

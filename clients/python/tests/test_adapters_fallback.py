@@ -8,6 +8,7 @@ import pydantic_ai
 import pytest
 from agents.testing import ModelStep, ScriptedModel, assistant_message, function_call
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
+from fastpaca._runtime import finish
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
@@ -157,7 +158,7 @@ def test_the_fallback_can_be_turned_off(fastpaca, application):
 def test_a_retry_that_keeps_a_summary_in_its_instructions_claims_no_window(fastpaca):
     chat = fastpaca.conversation("chat", "openai-responses", policy="auto", token_budget=100)
     chat.append([{"role": role, "content": "Words. " * 20} for role in ("user", "assistant") * 3])
-    fastpaca.compact("chat", lambda _: "GIST " * 900, keep=2)
+    finish(fastpaca._http.json("POST", "/v1/conversations/chat/compact", {"to_seq": 4, "summary": "GIST " * 900}))
     instructions = []
 
     def respond(request):

@@ -129,6 +129,14 @@ async def log(session):
     return brief(await session.messages())
 
 
+@pytest.mark.parametrize("method", ["run", "reply"])
+async def test_an_unknown_option_of_a_run_is_rejected_before_anything_is_stored(fastpaca, method):
+    start = getattr(FastpacaSession("chat", fastpaca), method)
+    with pytest.raises(TypeError, match="unexpected keyword argument 'metadata'"):
+        await start(Shop("Hello.").agent, "Hi.", metadata={"user": "noor"})
+    assert list(fastpaca.conversations()) == []
+
+
 @pytest.mark.parametrize("client", ["fastpaca", "async_fastpaca"])
 async def test_a_reply_has_the_text_and_stores_each_message_once(request, client, chat):
     session = FastpacaSession("chat", request.getfixturevalue(client))
@@ -399,7 +407,7 @@ async def test_other_formats_are_translated_and_shortened(async_fastpaca, fastpa
         *["user", "function_call", "function_call_output"],
     ]
     assert "characters omitted" in items[2]["output"] and "'type': 'text'" not in str(items)
-    assert brief(await session.get_items(5))[0] == "Seven." and len(await session.history()) == 8
+    assert brief(await session.get_items(5))[0] == "Seven." and len(await session.messages()) == 8
 
 
 @pytest.mark.parametrize("token_budget", [100_000, 1_000], ids=["whole", "cut"])

@@ -46,7 +46,7 @@ def test_a_connection_is_not_reused_after_a_pause_in_which_the_network_may_drop_
     assert len(proxy.links) == 2
 
 
-def test_a_program_for_the_released_client_survives_a_lossy_network(fastpaca, proxy):
+def test_a_program_survives_a_lossy_network(fastpaca, proxy):
     appends = itertools.count(1)
     streams = itertools.count(1)
 
@@ -56,11 +56,11 @@ def test_a_program_for_the_released_client_survives_a_lossy_network(fastpaca, pr
         return 1_500 if "/stream" in request and next(streams) <= 3 else None
 
     proxy.fault = fault
-    example = [sys.executable, Path(__file__).with_name("released_example.py"), proxy.url, "released"]
+    example = [sys.executable, Path(__file__).with_name("example_program.py"), proxy.url, "stock"]
     output = subprocess.check_output(example, env=os.environ | {"FASTPACA_API_KEY": fastpaca.key}, text=True)
     assert output.splitlines() == [
-        "window: 6 messages, 25 questions about stock",
-        "stream: True compaction of {'from_seq': 1, 'to_seq': 25}",
+        "window: 13 messages, Questions about stock",
+        "stream: True compaction of {'from_seq': 1, 'to_seq': 18}",
     ]
     assert next(appends) > 32 and next(streams) > 4
 

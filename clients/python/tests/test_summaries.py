@@ -88,24 +88,6 @@ def test_a_summariser_that_rejects_its_input_gets_less(fp, characters_max):
     assert 1 <= sum(size > characters_max for size in sizes) <= 4
 
 
-def test_compact_stops_after_one_summary_and_skips_rewound_events(fp):
-    seen = []
-    chat = fp.conversation("chat", token_budget=100)
-    chat.append(user("never mind"))
-    chat.rewind(0)
-    fill(chat)
-    fp.compact("chat", lambda events: seen.append(events) or "Stock.", keep=40)
-    assert [[event["seq"] for event in events] for events in seen] == [list(range(2, 22))]
-
-
-def test_compact_does_not_take_the_marker_of_a_cut_for_a_summary(fp):
-    seen = []
-    fill(fp.conversation("chat", policy="auto", token_budget=300))
-    assert any("to_seq" in message for message in fp.window("chat")["messages"])
-    fp.compact("chat", lambda events: seen.extend(events) or "Stock.", keep=4)
-    assert [event["seq"] for event in seen] == list(range(1, fp.get("chat")["last_seq"] - 3))
-
-
 def test_summaries_are_written_although_each_job_has_its_own_event_loop(async_fastpaca, fastpaca, caplog):
     fill(fastpaca.conversation("chat", token_budget=500))
     chat = async_fastpaca.conversation("chat", summarise=lambda prompt: "All about stock.")

@@ -11,7 +11,6 @@ import { isEmptyClaim, Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./http/t
 import { Credential, eventPath, Http, isRefused, OUTLASTS_OUTAGE, path, randomId } from "./http/transport.js";
 import { listingPath, onlyOwned, watchConversations, WatchConversationsOptions } from "./listing.js";
 import { readFor } from "./model-call/room.js";
-import { STALE_MAX } from "./summaries.js";
 import type {
   Appended,
   AppendOptions,
@@ -325,39 +324,6 @@ export class Endpoints {
       this.http.warnOnce(`the billed input suggests that the model does not read its old reasoning. ${advice}`);
     }
     return window;
-  }
-
-  /**
-   * Replaces all but the newest `keep` events in the window with a summary, if the window reports `needs_compaction`.
-   * The callback `summarise` receives the existing summaries and the events to summarise, and returns the new summary.
-   * To let the server choose the range, use `Chat.summarise` instead.
-   */
-  async compact(conversation: Id, summarise: (events: LogEvent[]) => Promise<string>, keep = 20): Promise<void> {
-    for (let stale = 0; ; stale++) {
-      const window = await this.window(conversation);
-      if (!window.needs_compaction) return;
-      const summaries = window.messages.filter(
-        (message) => message.to_seq !== undefined && !Object(message.metadata?.window).omitted,
-      );
-      const covered = Math.max(0, ...summaries.map((summary) => summary.to_seq ?? 0));
-      const to_seq = (await this.get(conversation)).last_seq - keep;
-      if (to_seq <= covered) return;
-      const events: LogEvent[] = summaries;
-      for await (const event of this.events(conversation, covered + 1, to_seq, { include_taken_back: false }))
-        events.push(event);
-      const replacement = [{ role: "system", content: await summarise(events) }];
-      try {
-        await this.http.json("POST", path(conversation, "/compact"), {
-          from_seq: 1,
-          to_seq,
-          replacement,
-          read_version: window.version,
-        });
-        return;
-      } catch (error) {
-        if (!isRefused(error, "stale_summary", "invalid_range") || stale === STALE_MAX) throw error;
-      }
-    }
   }
 
   /**

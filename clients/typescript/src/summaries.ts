@@ -6,7 +6,7 @@ import { estimatorFor, readFor } from "./model-call/room.js";
 import type { Plan, Room } from "./types.js";
 
 /** How many times one job may redo a summary because the messages changed while the model was summarising them. */
-export const STALE_MAX = 3;
+const STALE_MAX = 3;
 const CHARACTERS_PER_TOKEN = 4;
 /**
  * The smallest input, in tokens, with which a summary is retried after the model has rejected its prompt. Every model

@@ -707,12 +707,6 @@ export interface AppendOptions {
    */
   rewind_to?: number | undefined;
   /**
-   * Lets a message replace a stored message that has the same ID but different content, by first rewinding the stored
-   * message and all later ones. The default is `false`, so such a message throws `event_id_taken`. Requires `format`,
-   * so it cannot be used with `note`.
-   */
-  replace?: boolean | undefined;
-  /**
    * Throws `conflict` unless the conversation is at this version. A sync that changes nothing succeeds at any version.
    * Not checked by default.
    */
@@ -875,7 +869,7 @@ export interface Appended {
 }
 
 /** The options of an append whose messages wait in the server's queue while a reply or a tool call is unfinished. */
-export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewind_to" | "replace" | "close"> {
+export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewind_to" | "close"> {
   /**
    * Queues the messages on the server, and appends them once no reply is streaming and no tool call awaits its result
    * or approval. If there is nothing to wait for, they are appended immediately. Required: messages are never queued by

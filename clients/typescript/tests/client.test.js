@@ -13,19 +13,19 @@ import { all, assistant, collect, fp, KEY, proxy, textOf, until, user } from "./
 
 const ids = (conversations) => conversations.map(({ id }) => id);
 
-test("a program for the released client survives a lossy network", async (t) => {
+test("a program survives a lossy network", async (t) => {
   let appends = 0;
   let streams = 0;
   const { url } = await proxy(t, ({ method, url }) => {
     if (method === "POST" && url.endsWith("/events") && ++appends % 7 === 0) return "lost";
     if (url.includes("/stream") && ++streams <= 3) return 1500;
   });
-  const { stdout } = await promisify(execFile)("node", ["released.js", url, "released"], {
+  const { stdout } = await promisify(execFile)("node", ["example-program.js", url, "lossy-program"], {
     env: { ...process.env, FASTPACA_API_KEY: KEY },
   });
   assert.equal(
     stdout,
-    'window: 6 messages, 25 questions about stock\nstream: true compaction of {"from_seq":1,"to_seq":25}\n',
+    'window: 11 messages, Questions about stock\nstream: true compaction of {"from_seq":1,"to_seq":20}\n',
   );
   assert.ok(appends > 30 && streams > 3);
 });

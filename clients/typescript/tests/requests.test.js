@@ -216,7 +216,7 @@ test("under auto, instructions stay apart from a summary when no breakpoint is l
 test("under auto, instructions stay apart from a summary if stored messages have all four breakpoints", async () => {
   const chat = open({ format: "anthropic", policy: "auto", instructions: "Be brief." });
   await chat.append(user("One"), assistant("Yes"));
-  await fp.compact(chat.id, async () => "GIST", 1);
+  await fp.http.json("POST", `/v1/conversations/${chat.id}/compact`, { summary: "GIST" });
   await chat.append(user(["A", "B", "C", "D"].map((text) => ({ type: "text", text, cache_control: hour }))));
   const request = await chat.request();
   assert.equal(request.system[0].text, "Be brief.");
@@ -243,10 +243,4 @@ test("the recall tool finds what a cut has dropped", async () => {
   for (const input of [{ query: "Message 7." }, '{"seq": 8}', { seq: "8", query: null, id: "other" }])
     assert.match(await chat.recall(input), /Message 7\./);
   for (const input of ["{", { seq: -1 }, null]) assert.doesNotMatch(await chat.recall(input), /Message 7\./);
-});
-
-test("`compact` does not take the marker of a gap for a summary", async () => {
-  const chat = await long({ context_tokens: 3_000, trigger_ratio: 0.1 });
-  await fp.compact(chat.id, async (events) => `${events.length} messages`, 1);
-  assert.match(JSON.stringify(await chat.request()), /40 messages/);
 });

@@ -46,10 +46,6 @@ class Refused(Exception):
         """Whether the same request may succeed later, as after a rate limit or an outage."""
         return self.status in (429, 502, 503, 504)
 
-    def may_pass(self) -> bool:
-        """The older name of `is_transient`."""
-        return self.is_transient()
-
 
 class Unreachable(ConnectionError):
     """No node has responded, despite retries. If the request was a write, it may still have been applied."""

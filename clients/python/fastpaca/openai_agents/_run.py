@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import inspect
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from concurrent.futures import Future, InvalidStateError
 from contextlib import aclosing, asynccontextmanager, suppress
@@ -93,7 +94,9 @@ class AgentRun(RunHooks[Any]):
         self, session: FastpacaSession, log: SessionLog, agent: Agent[Any], options: Mapping[str, Any]
     ) -> None:
         options = dict(options)
-        metadata = options.pop("conversation_metadata", options.pop("metadata", None))
+        metadata = options.pop("conversation_metadata", None)
+        # Raise `TypeError` for an unknown option now, before the run stops another reply or writes anything.
+        inspect.signature(agents.Runner.run).bind_partial(**options)
         self.session_id = session.session_id
         self.session_settings = session.session_settings
         self._session = session
