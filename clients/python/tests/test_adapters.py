@@ -329,6 +329,12 @@ def test_a_greeting_gets_an_opening_only_for_a_model_that_needs_one(fastpaca, ch
     assert agent.inputs[1][:-2] == agent.inputs[0]
 
 
+def test_the_window_asks_for_an_opening_for_a_bedrock_model_of_no_known_family(chat):
+    chat.append({"role": "assistant", "content": "Welcome."})
+    window = chat.window(model="amazon.titan-text-premier-v1:0")
+    assert window["needs_opening"] and "family" not in window
+
+
 def test_a_steering_message_reaches_the_model_as_the_users(create, fastpaca):
     steering = {"type": "steering-message", "id": "s", "parts": [{"type": "text", "text": "In Texas."}]}
     parts = [{"type": "text", "text": "Paris is"}, steering, {"type": "text", "text": "Hot."}]

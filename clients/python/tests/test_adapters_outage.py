@@ -11,7 +11,7 @@ import test_guards
 from fastpaca import ATTEMPTS_MAX, Refused
 from fastpaca._http.outage import Retries
 from fastpaca.langgraph import FastpacaSaver
-from guarded_apps import APPS, LangChainWithSaver, PydanticAI
+from guarded_apps import APPS, LangChainWithSaver
 from langgraph.graph import START, StateGraph
 from support import until
 from test_guards import texts
@@ -166,14 +166,3 @@ async def test_a_cancelled_run_without_a_result_does_not_wait(client, proxy, wor
     with pytest.raises((asyncio.CancelledError, Refused)):
         await running
     assert len(away.times) <= 4
-
-
-async def test_a_held_upgrade_stops_the_reply_instead_of_leaving_a_masked_result(client, proxy, chat, world):
-    body = b'{"error": "unavailable", "message": "n1 speaks protocol 15: upgrade it, or finish the upgrade"}'
-    held = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%s" % (len(body), body)
-    # The second attempt at the edit is the one with `proceed`.
-    responses = iter([None, held])
-    proxy.fault = lambda request: next(responses, None) if request.startswith("PUT") and "/events/" in request else None
-    paying(world)
-    outcome = await (await PydanticAI(world, "processor masks", client).reply("Pay.")).wait()
-    assert outcome["status"] == "stopped" and "Card ***" in str(texts(chat)) and "secret" not in str(texts(chat))

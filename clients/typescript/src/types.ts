@@ -179,7 +179,7 @@ interface WindowSize {
   unread_reasoning_tokens?: number;
   /** The family of the named model, such as `claude`, if the server knows it. */
   family?: string;
-  /** Whether the model's provider requires a request's messages to begin with a user message. Present with `family`. */
+  /** Whether the model's provider requires a user message first. Present with `family`, or if true. */
   needs_opening?: boolean;
   /**
    * The name of the simplification (fallback step), such as `clean`, that the server applied to this window because the

@@ -210,6 +210,9 @@ impl Json {
         }
         if let Some(family) = window.model.family() {
             self.raw(r#","family":"#).string(family);
+        }
+        // Bedrock also needs an opening for models of no known family, such as Amazon's Titan.
+        if window.model.family().is_some() || window.model.needs_opening() {
             self.raw(r#","needs_opening":"#).bool(window.model.needs_opening());
         }
         if let Some(roles) = window.roles.name() {

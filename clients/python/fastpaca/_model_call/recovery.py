@@ -33,8 +33,8 @@ UNCONNECTED = re.compile(
 )
 # How many probes may fail in a conversation before `complete` stops sending probes, until a call succeeds. A probe
 # retests a form of request that the provider has rejected. One failure is not enough, because the user may just have
-# stopped the call. `announce_probe` usually prevents repeated failures, but not with a server of release 0.6.0, or for
-# a probe that retests whether the provider accepts a larger request.
+# stopped the call. `announce_probe` usually prevents repeated failures, but not for a probe that retests whether the
+# provider accepts a larger request.
 FAILED_PROBES_MAX = 2
 # The names of the functions that read a response's body in the libraries `httpx` and `requests`. They are looked for in
 # tracebacks.
@@ -127,13 +127,7 @@ class Recovery:
             return False
         try:
             advice = await self._report(receipt, **described, fallback=self._chat._falls_back)
-        except Refused as rejection:
-            # Fall back to `/overflow` for a server of release 0.3.0, which has no `/recovery` route.
-            is_overflow = rejection.status == 404 and await report_overflow(self._chat, receipt, error)
-            may_retry = is_overflow and not self._has_retried
-            self._has_retried |= may_retry
-            return may_retry
-        except Unreachable:
+        except (Refused, Unreachable):
             return False
         warn_of_limits(self._chat, advice.get("overflow", {}))
         if "message" in advice:

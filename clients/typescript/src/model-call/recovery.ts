@@ -20,8 +20,7 @@ const UNCONNECTED = /APIConnection|fetch failed|ECONNRESET|EPIPE/;
  * allowing probes for a conversation. One failure is tolerated, because the user may simply have stopped the call.
  *
  * The client needs this limit because some probes are not announced to the server in advance: those that only lift a
- * size limit, and all probes with release 0.6.0. If such a probe is aborted, or fails with an error that is not
- * retried, the server keeps offering it.
+ * size limit. If such a probe is aborted, or fails with an error that is not retried, the server keeps offering it.
  */
 export const FAILED_PROBES_MAX = 2;
 /**
@@ -166,17 +165,9 @@ export class Recovery {
   private async advice(error: unknown, fallback: boolean): Promise<Advice | undefined> {
     const described = describe(error) ?? (await this.describeOutage(error));
     if (described === undefined) return undefined;
-    try {
-      const advice = await this.report({ ...described, fallback });
-      warnOfLimits(this.caller, advice?.overflow);
-      return advice;
-    } catch (rejection) {
-      if (!(rejection instanceof Refused && rejection.status === 404)) throw rejection;
-      // Use `/overflow` for release 0.3.0, which has no `/recovery` route. Allow one retry after an overflow. The empty
-      // string means that the retry needs no `retry` parameter.
-      const overflow = await reportOverflow(this.caller, await this.newest(), error);
-      return { retry: overflow && !this.hasRetried ? "" : null, overflow };
-    }
+    const advice = await this.report({ ...described, fallback });
+    warnOfLimits(this.caller, advice?.overflow);
+    return advice;
   }
 
   /**

@@ -123,8 +123,8 @@ pub(crate) struct Window {
     probe: Option<bool>,
     /// The family of the named model, such as `claude`, if it is known.
     family: Option<String>,
-    /// Whether the model's provider requires a user message first. Present with `family`. A `request` already
-    /// meets this rule.
+    /// Whether the model's provider requires a user message first. Present with `family`, or if true. A
+    /// `request` already meets this rule.
     needs_opening: Option<bool>,
     /// The order of roles that the model requires: `joined`, `one_system` or `alternating`. A `request`
     /// already meets this rule.
