@@ -237,6 +237,20 @@ async fn concurrent_appends_get_contiguous_seqs() {
 }
 
 #[tokio::test]
+async fn a_page_names_the_version_at_which_it_was_read() {
+    let client = Client::shared();
+    let id = fresh("page-version");
+    client.create(&id).await;
+    client.say_all(&id, (1..=11).map(|n| n.to_string())).await;
+    client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 1})).await.expect(200);
+    for query in ["order=desc&include_taken_back=false&limit=1", "cursor=11", "cursor=0&wait=1", "media=link"]
+    {
+        let page = client.get(&format!("{id}/events?{query}")).await.expect(200);
+        assert_eq!(page.header("fastpaca-conversation-version"), "12", "{query}");
+    }
+}
+
+#[tokio::test]
 async fn pages_of_the_log() {
     let client = Client::shared();
     let id = fresh("pages");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Request, State};
 use axum::response::Response;
+use http::HeaderName;
 use http::request::Parts as Head;
 use tokio::time::timeout;
 
@@ -30,6 +31,8 @@ pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
 const LINKED_PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
+/// The conversation's version when a page was read. With it, a client needs no second read to pass `since`.
+const VERSION: HeaderName = HeaderName::from_static("fastpaca-conversation-version");
 const INCLUDE_REWOUND: &str =
     "Whether to return rewound messages, and count them for `limit`. True by default.";
 
@@ -53,6 +56,7 @@ pub(crate) async fn read(
 }
 
 pub(crate) fn read_doc() -> Operation {
+    let page = "A page. The header `Fastpaca-Conversation-Version` is the version at which it was read.";
     let lines = "The whole range, as lines of JSON. The header `Fastpaca-First-Version` is the version at \
                  which the conversation began.";
     describe("read_events", "Read the log by range or cursor; long poll; export")
@@ -92,7 +96,7 @@ pub(crate) fn read_doc() -> Operation {
         .for_chats()
         .freshness()
         .conditional()
-        .responds(200, "A page.", body::<schema::EventPage>())
+        .responds(200, page, body::<schema::EventPage>())
         .streams(200, media_type::NDJSON, lines)
         .may_be_trimmed()
         .fails(&[400, 404])
@@ -118,6 +122,7 @@ async fn page(
     one_event::check_generation(&page, found_at)?;
     let response =
         response::event_page(&scope.viewer(id, links), format, &page, next_cursor(&query, &page), reset);
+    let response = with_version(scope, response, &page);
     Ok(with_etag(cached, response, revision(scope, id, page.version).await))
 }
 
@@ -192,6 +197,7 @@ async fn poll(
     }
     let response =
         response::event_page(&scope.viewer(id, links), format, &page, next_cursor(&query, &page), reset);
+    let response = with_version(scope, response, &page);
     Ok(hold_until_sent(with_etag(cached, response, revision), permit))
 }
 
@@ -489,6 +495,14 @@ pub(super) async fn revision(scope: &Scope, id: &ConversationId, version: u64) -
     let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
     let described = scope.shards().describe(id, options).await.ok()??;
     Some(Revision::from(&described)).filter(|revision| revision.version == version)
+}
+
+/// Adds the page's version, except for a share token, which must not learn of later changes.
+fn with_version(scope: &Scope, mut response: Response, page: &EventPage) -> Response {
+    if scope.principal.shared_version().is_none() {
+        response.headers_mut().insert(VERSION, page.version.into());
+    }
+    response
 }
 
 /// Adds the ETag of the conversation as it was when the page was read, if that is known.

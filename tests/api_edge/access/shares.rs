@@ -61,6 +61,7 @@ async fn a_guest_sees_nothing_rewound_redacted_rated_or_later() {
     ] {
         let page = guest.get(&format!("{id}/{read}")).await.expect(200);
         assert_eq!(guest.seqs(&page.json), seqs, "{read}");
+        assert_eq!(page.header("fastpaca-conversation-version"), "", "{read}");
         assert!(!page.text.contains("§hidden") && !page.text.contains("taken_back"), "{read}: {page:?}");
     }
     for read in ["2", "3", "6", "7", "old", "later"] {

@@ -38,7 +38,7 @@ async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[Co
             # polls.
             response = etag = None
         if response is not None:
-            etag = response.etag
+            etag = response.headers.get("etag")
             if etag:
                 interval = BUSY_SECONDS
             conversations = response.body["conversations"]
