@@ -134,6 +134,25 @@ async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(
             assert "Well?" in shown and "R7" not in shown
 
 
+async def test_a_result_stays_masked_if_a_later_hook_fails(fastpaca, chat, world):
+    async def mask(ctx, *, result, **_):
+        return result.replace("R7", "**")
+
+    async def audit(ctx, **_):
+        raise TimeoutError
+
+    class App(PydanticAI):
+        def others(self):
+            # The last capability is the innermost, so its hook runs first.
+            return [Hooks(after_tool_execute=audit), Hooks(after_tool_execute=mask)]
+
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt R7"})], "Done.", [], "run", None, 0)
+    with pytest.raises(TimeoutError):
+        await App(world, "in_place masks", fastpaca).run("Pay.")
+    log = str(list(chat.events()))
+    assert "Receipt **" in log and "R7" not in log
+
+
 @pytest.mark.parametrize("size", [300_000, 40_000_000])
 @pytest.mark.parametrize("kind", [LangChain, PydanticAI])
 async def test_a_large_withheld_result_costs_no_tokens_and_never_prevents_its_notice(fastpaca, chat, world, kind, size):

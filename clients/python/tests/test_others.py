@@ -18,9 +18,9 @@ from fastpaca import Conversation, Fastpaca, Refused
 from fastpaca._adapters import Store
 from fastpaca._recall import other_chats
 from fastpaca._recall.other_chats import CANNOT_SEARCH, OFF
-from fastpaca._recall.quotes import may_quote
 from fastpaca._runtime import finish
 from fastpaca.langchain import FastpacaMiddleware
+from fastpaca.langchain._output import Output
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
@@ -280,7 +280,7 @@ def test_the_error_of_a_model_that_runs_in_a_thread_may_quote():
     with ThreadPoolExecutor() as threads:
         failed = threads.submit(FakeListChatModel(responses=[]).invoke, "Hello")
         own = threads.submit(int, "a")
-    assert may_quote(failed.exception(), []) and not may_quote(own.exception(), [])
+    assert Output().may_quote(failed.exception()) and not Output().may_quote(own.exception())
 
 
 @pytest.mark.parametrize("kind", WITHOUT_SAVER)

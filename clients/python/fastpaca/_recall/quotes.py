@@ -6,8 +6,6 @@ The message may quote the request, including excerpts of other chats, which must
 from __future__ import annotations
 
 import json
-import traceback
-from collections.abc import Sequence
 from typing import Any
 
 from .._data.formats import encode
@@ -42,25 +40,6 @@ def reduced_chunk(chunk: bytes | None) -> bytes | None:
     if value.get("type") == "error":
         value |= {name: OMITTED for name in ("message", "errorText") if name in value}
     return encode(value)
-
-
-def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bool:
-    """Whether an error may quote the request, because it is a model's error or was caused by one."""
-    chain = [error]
-    for each in chain:
-        chain += [cause for cause in (each.__cause__, each.__context__) if cause and cause not in chain]
-    is_noted = any(each in chain or (str(each) and str(each) in str(error)) for each in model_errors)
-    return is_noted or any(map(is_from_chat_model, chain))
-
-
-def is_from_chat_model(error: BaseException) -> bool:
-    """Whether an error's traceback passes through a LangChain chat model.
-
-    This check finds a model's errors that the adapter has not recorded, because middleware has called the model on
-    another thread.
-    """
-    modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__))
-    return "langchain_core.language_models.chat_models" in modules
 
 
 def concealed(error: Exception) -> Exception:

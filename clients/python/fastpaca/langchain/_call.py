@@ -139,7 +139,7 @@ class Call:
         checkpointer would store the excerpts with the error.
         """
         error = self._recovery.error
-        may_quote = self._step.chat.has_sent_excerpts and quotes.may_quote(error, self._output.errors)
+        may_quote = self._step.chat.has_sent_excerpts and self._output.may_quote(error)
         return quotes.concealed(error) if may_quote and not isinstance(error, GraphBubbleUp) else error
 
     async def _end(self, response: ModelResponse[Any]) -> MarkedResponse:

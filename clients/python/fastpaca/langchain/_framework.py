@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import traceback
 import uuid
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
@@ -43,6 +44,15 @@ def config() -> Mapping[str, Any]:
 def checkpointer() -> object:
     """Returns the current run's checkpointer, or `None`."""
     return config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
+
+
+def is_from_chat_model(error: BaseException) -> bool:
+    """Whether an error's traceback passes through a chat model.
+
+    No callback reports such an error if middleware has called the model on another thread.
+    """
+    modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__))
+    return BaseChatModel.__module__ in modules
 
 
 def loop_of(config: Mapping[str, Any]) -> Any:

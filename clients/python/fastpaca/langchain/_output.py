@@ -12,6 +12,8 @@ from typing import Any
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.tracers.context import register_configure_hook
 
+from ._framework import is_from_chat_model
+
 
 class Output(BaseCallbackHandler):
     run_inline = True
@@ -36,6 +38,14 @@ class Output(BaseCallbackHandler):
 
     def on_stream_event(self, event: Any, **details: Any) -> None:
         self.has_begun |= event.get("event") == "content-block-delta"
+
+    def may_quote(self, error: BaseException) -> bool:
+        """Whether an error may quote the request, because it is a model's error or was caused by one."""
+        chain = [error]
+        for each in chain:
+            chain += [cause for cause in (each.__cause__, each.__context__) if cause and cause not in chain]
+        is_noted = any(each in chain or (str(each) and str(each) in str(error)) for each in self.errors)
+        return is_noted or any(map(is_from_chat_model, chain))
 
 
 # The `Output` that is currently recording. LangChain adds it to the callbacks of every model or tool that runs,

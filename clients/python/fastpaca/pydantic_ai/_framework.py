@@ -201,7 +201,8 @@ def is_failure(error: Exception) -> bool:
 def failed_after(call: m.ToolCallPart, error: Exception) -> list[Any]:
     """Recovers a tool's result from the traceback, if an `after_tool_execute` hook raised the error.
 
-    Returns a list with the result as the earlier hooks left it, or an empty list.
+    Returns a list with the result as the earlier hooks left it, or an empty list. No hook can replace this function: an
+    innermost hook would see the result before other hooks mask it, and an outer hook is not called after the error.
     """
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     own = [frame for frame in frames if package_of(str(frame.f_globals.get("__name__"))) == "pydantic_ai"]
