@@ -294,8 +294,9 @@ class Clients:
         to_seq = max(len(chat.log) - self._random.randint(0, 3), 0)
         chat.rewinds_from = min(chat.rewinds_from, to_seq + 1)
         response, _, _ = await self._change("a rewind", chat, "POST", "/rewind", {"to_seq": to_seq})
-        for event in response.body["events"] if response.is_ok else []:
-            chat.rewound.setdefault(event["seq"], now())
+        if response.is_ok:
+            for event in response.body["events"]:
+                chat.rewound.setdefault(event["seq"], now())
 
     async def _redact(self, chat: Chat) -> None:
         if not (chosen := self._choose_event(chat)):

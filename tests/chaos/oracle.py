@@ -84,7 +84,9 @@ class Oracle:
         responses = await asyncio.gather(*(node.request("GET", "/internal/digests") for node in nodes))
         applied: dict[str, set[int]] = {}
         for node, response in zip(nodes, responses, strict=True):
-            for group, replica in response.body["groups"].items() if response.is_ok else ():
+            if not response.is_ok:
+                continue
+            for group, replica in response.body["groups"].items():
                 index = replica["applied"]
                 applied.setdefault(group, set()).add(index)
                 digest, other = self._digests.setdefault((group, index), (replica["digest"], node.name))
@@ -113,7 +115,9 @@ class Oracle:
 
     def _search_files(self, erasures: list[Erasure]) -> None:
         destroyed = {word.encode(): erasure for erasure in erasures for word in erasure.destroyed_words()}
-        for node in self._cluster.nodes if destroyed else ():
+        if not destroyed:
+            return
+        for node in self._cluster.nodes:
             for path, content in node.disk.contents():
                 for word in WORD.findall(content):
                     if erasure := destroyed.get(word):

@@ -267,7 +267,8 @@ async def play(app, chat, turns):
             for text in turn.queued:
                 chat.append(user(text), if_replying="queue")
             # The first attempt to reply may fail.
-            for each in [later_trouble, None] if turn.queued else []:
+            attempts = [later_trouble, None] if turn.queued else []
+            for each in attempts:
                 app.world.begin(replying_to(None), each)
                 try:
                     await (await app.reply(None)).wait()

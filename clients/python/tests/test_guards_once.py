@@ -49,8 +49,9 @@ async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpac
     async def stream(messages, _):
         inputs.append(pydantic_ai.words(messages))
         yield "Paying." if output_type is str else {0: DeltaToolCall("final_result", '{"response": 1}')}
-        for at in (1, 2, 3) if len(inputs) == 1 else ():
-            yield {at: DeltaToolCall("pay", json.dumps({"number": at}), tool_call_id=f"c{at}")}
+        if len(inputs) == 1:
+            for at in (1, 2, 3):
+                yield {at: DeltaToolCall("pay", json.dumps({"number": at}), tool_call_id=f"c{at}")}
 
     async def guard(ctx, request):
         parts = [part for message in request.messages for part in message.parts]

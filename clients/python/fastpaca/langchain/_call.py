@@ -277,7 +277,9 @@ def repaired_state(request: ModelRequest[Any]) -> Json:
     messages: list[BaseMessage] = []
     for message in request.state["messages"]:
         messages.append(message)
-        for call in getattr(message, "invalid_tool_calls", ()) if results else ():
+        if not results:
+            continue
+        for call in getattr(message, "invalid_tool_calls", ()):
             if result := results.pop(call["id"], None):
                 # Derive the result's ID from its call, so that every attempt stores the result under the same ID.
                 result.id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"{message.id} {call['id']}"))

@@ -315,8 +315,9 @@ class Values:
         if base_of(value.__class__) or isinstance(value, BaseMessage):
             self._known.by_id.setdefault(node.detail.id, []).append(message)
             self._known.by_content[hash_of(message.value.content)] = message.value
-        for call in value.tool_calls if base_of(value.__class__) is AIMessage else ():
-            self._known.by_call[call["id"]] = value
+        if base_of(value.__class__) is AIMessage:
+            for call in value.tool_calls:
+                self._known.by_call[call["id"]] = value
         return message
 
     def _input(self, content: Any) -> Node:
@@ -386,10 +387,11 @@ class Values:
     def _event_of(self, message: Message) -> Node | None:
         id = message.node.detail.id
         value = message.value
-        for seq in self._known.seqs.get(id, ()) if isinstance(value, BaseMessage) else ():
+        if isinstance(value, BaseMessage):
             mark = value.response_metadata.get(MARK)
-            if (event := self._known.events[seq]) and is_same(with_mark(event, mark), value):
-                return Node(Kind.EVENT, seq, () if mark is None else (self._blob(mark),))
+            for seq in self._known.seqs.get(id, ()):
+                if (event := self._known.events[seq]) and is_same(with_mark(event, mark), value):
+                    return Node(Kind.EVENT, seq, () if mark is None else (self._blob(mark),))
         if id not in self._known.redacted:
             return None
         # Make later reads return a guard's edit or a placeholder instead of this redacted message. A run that began
@@ -400,8 +402,9 @@ class Values:
 
     def _replace(self, key: str, node: Node) -> None:
         old = self._entries.nodes[key]
-        for piece in old.children if old and old.kind == Kind.PIECES else ():
-            self._entries.drop_data(piece.detail)
+        if old and old.kind == Kind.PIECES:
+            for piece in old.children:
+                self._entries.drop_data(piece.detail)
         self._entries.put([Entry(key, node)])
 
     async def _read_events(self, from_seq: int) -> None:

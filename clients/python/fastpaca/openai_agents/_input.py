@@ -439,7 +439,9 @@ def unwrapped(config: Json, name: str) -> Any:
 
 def cut_cleanly(history: list[Json], limit: int) -> list[Json]:
     """Repairs a history that `limit` has truncated, as the SDK does when there is no input callback."""
-    for item in history if len(history) == limit else []:
+    if len(history) != limit:
+        return convert.without_orphans(history)
+    for item in history:
         if item.get("type") == "reasoning" or item.get("role") in ("user", "developer", "system"):
             break
         if item.get("role") == "assistant" and str(item.get("id")).startswith("msg_"):

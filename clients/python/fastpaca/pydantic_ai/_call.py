@@ -60,7 +60,9 @@ def with_times(messages: list[m.ModelMessage], window: list[Json]) -> list[m.Mod
     # Match prompts with events by timestamp. Prompts of one append share a timestamp, so match those newest first.
     lines = defaultdict(list)
     for event, stored in with_sources(window, to_message):
-        for prompt in prompts_of([stored] if stored else []):
+        if not stored:
+            continue
+        for prompt in prompts_of([stored]):
             lines[prompt.timestamp].append(time_line(event))
     timed = {}
     for prompt in reversed(prompts_of(messages)):
