@@ -21,6 +21,8 @@ let watching = new AbortController();
 let branch;
 /** The name that the next new chat gets. A retry of its first message must not make a second chat. */
 let newName = crypto.randomUUID();
+/** The names to which a first message was sent. If its response was lost, that chat may exist. */
+const usedNames = new Set();
 
 /** The address is `#NAME`, or `#NAME/SEQ` for a message that a search has found. */
 const name = () => location.hash.slice(1).split("/")[0];
@@ -196,6 +198,11 @@ async function showLabels() {
 
 async function send(to, { text, photo, replaces, corrects, attempt }) {
   const isNew = to === newName;
+  if (isNew) {
+    // A changed draft is a new attempt, which must not join the chat of an earlier attempt.
+    to = attempt.name ??= usedNames.has(to) ? crypto.randomUUID() : to;
+    usedNames.add(to);
+  }
   const edited = replaces ?? corrects;
   $("problem").textContent = "";
   // A retry must not switch again, which would undo the edit if only its response was lost.

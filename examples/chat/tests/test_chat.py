@@ -406,6 +406,18 @@ def test_a_retry_after_a_lost_response_is_stored_once(page, model, errors):
     assert [errors.pop() for _ in range(5)] == ["Failed to fetch"] * 5
 
 
+def test_another_first_message_after_a_lost_response_begins_another_chat(page, model, errors):
+    page.route("**/messages", lambda route: (route.fetch(), route.abort()), times=1)
+    send(page, "First")
+    expect(page.locator("#problem")).to_contain_text("cannot be reached")
+    model.next_call().end("One")
+    send(page, "Other")
+    model.next_call().end("Two")
+    shows(page, "Other", "Two")
+    expect(page.locator("#chats a")).to_have_count(2)
+    assert errors.pop() == "Failed to fetch"
+
+
 def test_sharing_again_keeps_the_link(page, model):
     begin_chat(page, model, "Hello", "Hi")
     click(page, "Share")
