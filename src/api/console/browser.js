@@ -182,6 +182,12 @@ export function showBrowser(root, signal, params) {
   }
   more.addEventListener("click", () => (keep(rows.children.length), load()));
   status.addEventListener("change", () => list());
+  // `load` puts the row of the address in the middle of the screen, so record the row that is there.
+  function keepMiddle() {
+    const middle = [...rows.children].findIndex((row) => row.getBoundingClientRect().bottom > innerHeight / 2);
+    if (middle >= 0) keep(scrollY > 0 ? middle : 0);
+  }
+  addEventListener("scrollend", keepMiddle, { signal });
   list(Number(params.row) || 0);
 
   async function look() {

@@ -58,6 +58,18 @@ async fn going_back_returns_to_a_row_on_a_later_page() {
 }
 
 #[tokio::test]
+async fn the_address_of_the_list_follows_scrolling() {
+    let Some(mut operator) = Operator::new().await else { return };
+    support::create_conversations(&operator.client, "chat", 55).await;
+    operator.open("conversations").await;
+    operator.sees("50 so far").await;
+    operator.page.eval("document.querySelector('.conversations li:nth-child(26)').scrollIntoView()").await;
+    operator.page.until("Number(location.hash.split('row=')[1]) >= 25").await;
+    operator.page.eval("scrollTo(0, 0)").await;
+    operator.page.until("location.hash === '#/conversations'").await;
+}
+
+#[tokio::test]
 async fn a_reload_keeps_the_tab_and_what_it_shows() {
     let Some(mut operator) = Operator::new().await else { return };
     operator.append([user("I am allergic to latex.")]).await;
