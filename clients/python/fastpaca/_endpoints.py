@@ -351,6 +351,8 @@ class Endpoints(Client):
             if_transcript: Like `if_version`, but allows notes, summaries and changes of metadata since that version.
                 Raises `Refused` with the code `moved_on`. By default, the transcript is not checked.
         """
+        if "replace" in options:
+            raise TypeError("the option `replace` was removed. Use `sync`, `edit` or `rewind_to`.")
         event = annotated(event, options.pop("pin", False), options.pop("usage", None))
         body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), **options)
         body |= present(if_version=if_version, if_transcript=if_transcript)

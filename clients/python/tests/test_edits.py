@@ -1,5 +1,6 @@
 import uuid
 
+import pytest
 from support import LAST_N, assistant, user
 
 
@@ -33,3 +34,9 @@ def test_an_id_of_digits_is_not_taken_for_a_seq(fp):
     assert [event["metadata"].get("rating") for event in chat.events()] == [None, 5]
     chat.redact("1")
     assert chat.messages() == [user("First.")]
+
+
+def test_an_append_rejects_the_removed_option_replace(fastpaca):
+    with pytest.raises(TypeError, match="`replace` was removed"):
+        fastpaca.conversation("chat", "openai-chat").append({"role": "user", "content": "Hi."}, replace=True)
+    assert list(fastpaca.conversations()) == []

@@ -249,6 +249,7 @@ export class Endpoints {
       signal,
       ...rest
     }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
+    if ("replace" in rest) throw new TypeError("the option `replace` was removed. Use `sync`, `edit` or `rewind_to`.");
     const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
     const body = Array.isArray(event) ? { events } : { event: events[0] };
     const patience = events.some(hasResult) ? OUTLASTS_OUTAGE : undefined;

@@ -30,6 +30,12 @@ test("a program survives a lossy network", async (t) => {
   assert.ok(appends > 30 && streams > 3);
 });
 
+test("an append rejects the removed option `replace`", async () => {
+  const chat = fp.conversation("replaced", { format: "openai-chat" });
+  await assert.rejects(chat.append([user("Hi.")], { replace: true }), /`replace` was removed/);
+  await assert.rejects(fp.get(chat.id), { code: "not_found" });
+});
+
 test("following from now loses nothing when the link breaks before the first frame", async (t) => {
   await fp.put("from-now");
   let isDown = false;
