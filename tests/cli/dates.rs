@@ -148,3 +148,56 @@ fn an_export_imports_whatever_its_messages_have_as_a_date() {
     fed(desk.run(&["import", "--prefix", "copy-"]), succeeds(&mut desk.run(&["export", "a"])));
     assert_eq!(desk.log("copy-a")[0]["created_at"], "yesterday");
 }
+
+/// A row as Prisma or Drizzle writes it.
+fn row(role: &str, at: &str) -> Value {
+    json!({"role": role, "content": "Hi", "createdAt": at})
+}
+
+#[test]
+fn dates_and_settings_in_camel_case_are_read() {
+    let desk = Desk::new();
+    let rows = [row("user", RAILS), dated(row("user", "2020-01-01"), ISO)];
+    let chat = json!({"id": "imported", "createdAt": RAILS, "updatedAt": ISO, "tokenBudget": 500});
+    fed(desk.run(&["import"]), ndjson(&[json!({"conversation": chat})]) + &ndjson(&rows));
+    fed(desk.run(&["append", "appended", "--create", "--ndjson"]), ndjson(&rows));
+    for event in [desk.log("imported"), desk.log("appended")].concat() {
+        let at: jiff::Timestamp = event["created_at"].as_str().unwrap().parse().unwrap();
+        assert_eq!(at.to_string(), ISO);
+    }
+    let chat = json_of(&succeeds(&mut desk.run(&["get", "imported", "--json"])));
+    assert_eq!([&chat["created_at"], &chat["updated_at"]], ["2024-03-01T09:00:00.000Z"; 2]);
+    assert_eq!(chat["token_budget"], 500);
+
+    let expiring = ndjson(&[json!({"conversation": {"id": "a", "expiresAt": ISO}})]);
+    for (input, said) in [(file("a", &[row("user", "03/01/2024")]), "ambiguous"), (expiring, "`expires_at`")]
+    {
+        let output = given(desk.run(&["import"]), input.as_bytes());
+        assert!(!output.status.success() && text(&output.stderr).contains(said), "{output:?}");
+    }
+}
+
+#[test]
+fn rows_that_the_last_release_has_loaded_are_not_loaded_again() {
+    let desk = Desk::new();
+    let rows = [row("user", ISO), row("assistant ", ISO)];
+    succeeds(&mut desk.run(&["append", "continued", "--create", "Before the import"]));
+    for id in ["appended", "continued"] {
+        store_unconverted(&desk, id, &rows);
+    }
+    // The log keeps the role of a copy, as release 0.9.0 kept that of any message.
+    let copy = |row: &Value| {
+        let parts = json!([{"type": "text", "text": "Hi"}]);
+        json!({"seq": 1, "role": row["role"], "parts": parts, "metadata": {}, "createdAt": ISO})
+    };
+    store_unconverted(&desk, "imported", &rows.each_ref().map(copy));
+    fed(desk.run(&["append", "appended", "--ndjson", "--once"]), ndjson(&rows));
+    for id in ["continued", "imported", "new", "new"] {
+        fed(desk.run(&["import"]), file(id, &rows));
+    }
+    assert_eq!(["appended", "continued", "imported", "new"].map(|id| desk.log(id).len()), [2, 3, 2, 2]);
+
+    fed(desk.run(&["import", "--prefix", "copy-"]), succeeds(&mut desk.run(&["export", "imported"])));
+    let roles = ["copy-imported", "new"].map(|id| desk.log(id)[1]["role"].clone());
+    assert_eq!(roles, ["assistant ", "assistant"]);
+}

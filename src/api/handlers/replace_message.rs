@@ -96,7 +96,7 @@ fn replacing(old: &StoredEvent, request: &Edit<'_>) -> Result<String, ApiError> 
     let json = completed(request.message, request.format, &stored).into_owned();
     // The edit of a redacted message is rejected later, unless it is a retry.
     if !stored.is_redacted {
-        let old = Message::read(&old_json, None).map_err(|_| unreadable())?;
+        let old = Message::read_stored(&old_json).map_err(|_| unreadable())?;
         if let Some(lost) = lost(&old, &request.read(&json)?) {
             return Err(ApiError::InvalidRequest(format!("an edit must keep the message's {lost}")));
         }

@@ -32,7 +32,7 @@ pub(super) async fn create(
     let read = |bytes: &[u8], counter: &Counter<'_>| {
         let read = |json| {
             let unreadable = |why| ApiError::Internal(format!("a shared message{why}"));
-            let mut message = Message::read(json, None).map_err(unreadable)?;
+            let mut message = Message::read_stored(json).map_err(unreadable)?;
             message.find_id();
             Ok(message)
         };

@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::batches::{Appended, Batch, Batches, Run, rejected};
-use super::import::event::with_readable_date;
+use super::import::event::Conversion;
 use super::recognise;
 use crate::cli::arguments::{MetadataArgs, field, number};
 use crate::cli::client::NodeArgs;
@@ -194,26 +194,40 @@ fn check(input: &mut Input, from_line: u64) -> Result<Option<Batch>, String> {
     while let Some(line) = input.next()? {
         recognise::check_event(&line.text).map_err(|why| format!("line {}: {why}", line.number))?;
         if line.number >= from_line {
-            last = batches.add(&converted(&line)?.unwrap_or(line)).or(last);
+            last = batches.add(&converted(&line, Conversion::AnyCase)?).or(last);
         }
     }
     Ok(batches.end().or(last))
 }
 
-/// Returns a line with its `created_at` in a spelling that the server reads, or `None` if the line can stay.
-/// A value without a digit is no date, but an ordinary field.
-fn converted(line: &Line) -> Result<Option<Line>, String> {
+/// Returns a line with its date in a spelling that the server reads. A value without a digit is no date, but
+/// an ordinary field.
+fn converted(line: &Line, conversion: Conversion) -> Result<Line, String> {
     let Line { number, text } = line;
-    if !get_field(text, "created_at").is_some_and(|at| at.bytes().any(|byte| byte.is_ascii_digit())) {
-        return Ok(None);
-    }
-    let readable = with_readable_date(text).map_err(|why| format!("line {number}: {why}"))?;
-    Ok((readable != text.as_str()).then(|| Line { number: *number, text: readable.into_owned() }))
+    let given = get_field(text, "created_at").or_else(|| get_field(text, "createdAt"));
+    let is_date = given.is_some_and(|at| at.bytes().any(|byte| byte.is_ascii_digit()));
+    let conversion = if is_date { conversion } else { Conversion::Nothing };
+    let text = conversion.apply(text).map_err(|why| format!("line {number}: {why}"))?;
+    Ok(Line { number: *number, text: text.into_owned() })
 }
 
-/// Whether a release up to 0.8.0 has appended these lines with their dates unconverted. Its idempotency keys
-/// match only the unconverted lines.
-async fn was_sent_unconverted(run: &Run<'_>, input: &mut Input, from_line: u64) -> Result<bool, String> {
+/// Returns the conversion of the earlier release that has appended these lines, or else the current one.
+async fn conversion(run: &Run<'_>, input: &mut Input, from_line: u64) -> Result<Conversion, String> {
+    for earlier in Conversion::EARLIER {
+        if was_sent_with(earlier, run, input, from_line).await? {
+            return Ok(earlier);
+        }
+    }
+    Ok(Conversion::AnyCase)
+}
+
+/// Whether the server knows the first batch that an `earlier` conversion makes differently.
+async fn was_sent_with(
+    earlier: Conversion,
+    run: &Run<'_>,
+    input: &mut Input,
+    from_line: u64,
+) -> Result<bool, String> {
     input.go_to_begin()?;
     let mut batches = Batches::after(0);
     let mut differs = false;
@@ -221,10 +235,11 @@ async fn was_sent_unconverted(run: &Run<'_>, input: &mut Input, from_line: u64) 
         if line.number < from_line {
             continue;
         }
-        if let Some(full) = batches.add(&line).filter(|_| differs) {
+        let sent = converted(&line, earlier)?;
+        if let Some(full) = batches.add(&sent).filter(|_| differs) {
             return run.has_sent(&full, 0).await;
         }
-        differs |= converted(&line)?.is_some();
+        differs |= converted(&line, Conversion::AnyCase)?.text != sent.text;
     }
     match batches.end().filter(|_| differs) {
         Some(last) => run.has_sent(&last, 0).await,
@@ -256,23 +271,28 @@ async fn send(
 ) -> Result<Appended, String> {
     let mut run =
         if args.once { Run::first(client, &args.id) } else { Run::next(client, &args.id, last).await? };
-    let converts = !(args.once && was_sent_unconverted(&run, input, args.from_line).await?);
-    match send_by(&mut run, input, args.from_line, converts).await {
+    let conversion =
+        if args.once { conversion(&run, input, args.from_line).await? } else { Conversion::AnyCase };
+    match send_by(&mut run, input, args.from_line, conversion).await {
         Ok(()) => Ok(run.done),
         Err(why) => Err(format!("{why}{}", run.how_to_resume(last))),
     }
 }
 
-async fn send_by(run: &mut Run<'_>, input: &mut Input, from_line: u64, converts: bool) -> Result<(), String> {
+async fn send_by(
+    run: &mut Run<'_>,
+    input: &mut Input,
+    from_line: u64,
+    conversion: Conversion,
+) -> Result<(), String> {
     let bar = progress::bytes("appending", input.bytes());
     input.go_to_begin()?;
     let mut batches = Batches::after(0);
     while let Some(line) = input.next()? {
-        if line.number >= from_line {
-            let line = if converts { converted(&line)?.unwrap_or(line) } else { line };
-            if let Some(full) = batches.add(&line) {
-                run.send(&full).await?;
-            }
+        if line.number >= from_line
+            && let Some(full) = batches.add(&converted(&line, conversion)?)
+        {
+            run.send(&full).await?;
         }
         bar.set_position(input.read_bytes());
     }

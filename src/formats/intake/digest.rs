@@ -61,7 +61,7 @@ fn digest(messages: &[Message<'_>], whole: bool) -> [u8; 16] {
             EMPTY_METADATA | NULL_METADATA => NO_METADATA.into(),
             given => timed::without_flag(receipt::removed_from(given)),
         };
-        text(&mut hash, |piece| piece(message.role_json));
+        text(&mut hash, |piece| piece(message.sent_role.json));
         text(&mut hash, |piece| message.write_parts(parts, piece));
         text(&mut hash, |piece| piece(&metadata));
         hash.update(message.token_count.map_or(u64::MAX, u64::from).to_le_bytes());

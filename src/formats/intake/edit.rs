@@ -62,8 +62,8 @@ fn with_flags(own: &str, old: &str) -> String {
 
 /// Names the protected property that an edit from `old` to `new` would change. `None` if the edit is allowed.
 pub fn lost(old: &Message<'_>, new: &Message<'_>) -> Option<&'static str> {
-    let speaker = |message: &Message<'_>| Speaker::of(message.role.as_bytes());
-    if old.role != new.role && (speaker(old).is_none() || speaker(old) != speaker(new)) {
+    let speaker = |message: &Message<'_>| Speaker::of(message.role.trim().as_bytes());
+    if old.role.trim() != new.role.trim() && (speaker(old).is_none() || speaker(old) != speaker(new)) {
         Some("role")
     } else if id_of(old) != id_of(new) {
         Some("ID")

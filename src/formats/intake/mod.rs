@@ -11,6 +11,7 @@ pub mod edit;
 pub mod event_id;
 pub mod hints;
 mod parts;
+mod role;
 mod sent;
 
 use std::borrow::Cow;
@@ -23,6 +24,7 @@ use self::hints::hints;
 pub(super) use self::parts::CONFIG_ALONE;
 use self::parts::Found;
 pub use self::parts::Part;
+use self::role::Role;
 use self::sent::Sent;
 use crate::Format;
 use crate::json::{self, string};
@@ -53,7 +55,7 @@ pub struct Message<'a> {
     pub part_tokens: Vec<(u32, u32)>,
     /// The message's own id. `None` if it has none, or was read without a `format`.
     pub event_id: Option<EventId>,
-    role_json: &'a str,
+    sent_role: Role<'a>,
     /// The list of parts, if it is stored as it was sent.
     parts_json: Option<&'a str>,
     metadata: &'a str,
@@ -69,12 +71,22 @@ impl<'a> Message<'a> {
     /// Reads a message from the text of one valid JSON value. If `format` is given, the message must not have
     /// the shape of another one.
     pub fn read(json: &'a str, format: Option<Format>) -> Result<Message<'a>, Rejected> {
-        let sent = Sent::read(json)?;
-        let mut message = if sent.is_item(format) {
+        Message::of_sent(json, &Sent::read(json)?, format)
+    }
+
+    /// Reads a message that the server has stored, although it lacks the fields that a read adds.
+    pub fn read_stored(json: &'a str) -> Result<Message<'a>, Rejected> {
+        let mut sent = Sent::read(json)?;
+        sent.is_copy = true;
+        Message::of_sent(json, &sent, None)
+    }
+
+    fn of_sent(json: &'a str, sent: &Sent<'a>, format: Option<Format>) -> Result<Message<'a>, Rejected> {
+        let mut message = if sent.is_item(json, format) {
             sent.check_item(format)?;
-            Message::of_item(json, &sent)?
+            Message::of_item(json, sent)?
         } else {
-            Message::of_fields(&sent, format)?
+            Message::of_fields(sent, format)?
         };
         message.token_count = sent.token_count()?;
         // Ignore the parts' token counts if they no longer match the message, as after an edit of the copy.
@@ -96,7 +108,8 @@ impl<'a> Message<'a> {
     }
 
     fn of_fields(sent: &Sent<'a>, format: Option<Format>) -> Result<Message<'a>, Rejected> {
-        let (role_json, role) = sent.role(format)?;
+        let sent_role = sent.role(format)?;
+        let role = sent_role.stored();
         sent.check_layout(format)?;
         let Found { parts, json, sent_as, kept_by_first, mut extra_fields } =
             parts::find(sent, &role, format)?;
@@ -108,7 +121,7 @@ impl<'a> Message<'a> {
             token_count: None,
             part_tokens: Vec::new(),
             event_id: None,
-            role_json,
+            sent_role,
             parts_json: json,
             metadata,
             extra_fields,
@@ -118,22 +131,17 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// An item of OpenAI Responses is the only part of its message. If it has no role of its own, a result
-    /// gets `tool`, and any other item `assistant`.
+    /// A provider's item is the only part of its message.
     fn of_item(json: &'a str, sent: &Sent<'a>) -> Result<Message<'a>, Rejected> {
         let part = parts::one(sent.item(json), "", 0)?;
-        let kind = sent.kind();
-        let is_result = kind.ends_with("_output") || kind == "mcp_approval_response";
-        let given =
-            if is_result { (r#""tool""#, "tool".into()) } else { (r#""assistant""#, "assistant".into()) };
-        let (role_json, role) = sent.role(None).unwrap_or(given);
+        let sent_role = sent.role_of_item();
         Ok(Message {
-            role,
+            role: sent_role.stored(),
             parts: vec![part],
             token_count: None,
             part_tokens: Vec::new(),
             event_id: None,
-            role_json,
+            sent_role,
             parts_json: None,
             metadata: sent.metadata()?,
             extra_fields: sent.date().into_iter().collect(),
@@ -172,7 +180,7 @@ impl<'a> Message<'a> {
             }
             self.sent_format = Some(format);
         }
-        self.event_id = event_id(&stored);
+        self.event_id = self.id_in(stored);
         Ok(())
     }
 
@@ -181,10 +189,15 @@ impl<'a> Message<'a> {
     pub fn find_id(&mut self) {
         let mut body = String::with_capacity(self.body_bytes());
         self.write(|piece| body.push_str(piece));
-        self.event_id = Stored::read(&body).and_then(|stored| event_id(&stored));
+        self.event_id = Stored::read(&body).and_then(|stored| self.id_in(stored));
         if self.extra_fields.contains(&r#""erased":true"#) {
             self.event_id.iter_mut().for_each(|own| own.content = EventId::ERASED);
         }
+    }
+
+    /// The ID in this message's stored form. Its digest covers the role as it was sent.
+    fn id_in(&self, stored: Stored<'_>) -> Option<EventId> {
+        event_id(&Stored { role: self.sent_role.sent().into(), ..stored })
     }
 
     /// Whether this is an item of OpenAI Responses that is not a message.
@@ -196,6 +209,13 @@ impl<'a> Message<'a> {
     pub fn undated(mut self) -> Message<'a> {
         self.extra_fields.retain(|field| !json::fields_of(field).any(|field| is_date(&field)));
         self
+    }
+
+    /// Whether two messages differ at most in the spaces around their roles.
+    pub fn is_like(&self, other: Message<'a>) -> bool {
+        let is_same_role = self.role.trim() == other.role.trim();
+        let other = Message { sent_role: self.sent_role.clone(), ..other };
+        is_same_role && Digests::of(std::slice::from_ref(self)).whole == Digests::of(&[other]).whole
     }
 
     /// The bytes to store: the fields of an object without its braces.
@@ -260,7 +280,7 @@ impl<'a> Message<'a> {
     /// Passes the stored form to `piece`, one piece after the other. Readers rely on the order of its
     /// fields.
     fn write(&self, mut piece: impl FnMut(&str)) {
-        [r#""role":"#, self.role_json, r#","parts":"#].into_iter().for_each(&mut piece);
+        [r#""role":"#, &self.sent_role.stored_json(), r#","parts":"#].into_iter().for_each(&mut piece);
         self.write_parts(self.parts.len(), &mut piece);
         [r#","metadata":"#, self.metadata].into_iter().for_each(&mut piece);
         for field in &self.extra_fields {

@@ -2,10 +2,13 @@
 
 use std::borrow::Cow;
 
+use super::role::Role;
 use super::{EMPTY_METADATA, Format, NO_METADATA, NULL_METADATA, Rejected, string};
+use crate::json::fields::Object;
 use crate::json::{Field, fields_of, integer};
 use crate::stored::date::is_date;
 use crate::stored::format_in;
+use crate::stored::required::is_complete;
 use crate::stored::{bare, shape};
 use fastpaca_conversation::MAX_PARTS;
 
@@ -40,6 +43,8 @@ pub(super) struct Sent<'a> {
     pub(super) part_tokens: Vec<(u32, u32)>,
     /// Whether the message was read from a conversation: it has fields that the server adds.
     is_stamped: bool,
+    /// Whether the message is in the stored form, as in an export.
+    pub(super) is_copy: bool,
     pub(super) extra_fields: Vec<Field<'a>>,
 }
 
@@ -83,6 +88,9 @@ impl<'a> Sent<'a> {
         for slot in [&mut sent.role, &mut sent.parts, &mut sent.sent_as, &mut sent.token_count] {
             *slot = slot.filter(|json| *json != "null");
         }
+        // An application's own rows may have any one of these fields.
+        let has_stamp_or_count = sent.is_stamped || sent.token_count.is_some();
+        sent.is_copy = has_stamp_or_count && sent.parts.is_some() && sent.metadata.is_some();
         Ok(sent)
     }
 
@@ -120,20 +128,39 @@ impl<'a> Sent<'a> {
         self.extra_fields.iter().find(|field| field.name == name).map(|field| field.value)
     }
 
-    /// The role as JSON and as text.
-    pub(super) fn role(&self, format: Option<Format>) -> Result<(&'a str, Cow<'a, str>), Rejected> {
-        let role = self.role.and_then(|json| Some((json, string(json)?)));
-        if let Some(role) = role.filter(|(_, role)| !role.is_empty()) {
-            return Ok(role);
+    /// The role of a message that is not an item. It is never guessed.
+    pub(super) fn role(&self, format: Option<Format>) -> Result<Role<'a>, Rejected> {
+        let kind = self.extra_field("type").filter(|_| shape::names_speaker(&self.kind()));
+        let has_content = self.content.is_some() || self.parts.is_some();
+        // Gemini's default role is `user`.
+        let default = (format == Some(Format::Gemini) && self.parts.is_some()).then_some(r#""user""#);
+        let json = self.role.or(kind.filter(|_| has_content)).or(default);
+        json.and_then(|json| Role::read(json, self.is_copy)).ok_or_else(|| self.why_no_role())
+    }
+
+    /// The role of an item. If it has none of its own, a result gets `tool`, and any other item `assistant`.
+    pub(super) fn role_of_item(&self) -> Role<'a> {
+        let kind = self.kind();
+        let is_result = kind.ends_with("_output") || kind == "mcp_approval_response";
+        let own = self.role.and_then(|json| Role::read(json, self.is_copy));
+        own.unwrap_or(if is_result { Role::TOOL } else { Role::ASSISTANT })
+    }
+
+    fn why_no_role(&self) -> Rejected {
+        if let Some((_, message)) = RESPONSES.iter().find(|(field, _)| self.extra_field(field).is_some()) {
+            return Rejected(format!(" is a response, not a message: append {message}"));
         }
-        if format == Some(Format::Gemini) && self.parts.is_some() && self.role.is_none() {
-            // Gemini's default role is `user`.
-            return Ok((r#""user""#, Cow::Borrowed("user")));
-        }
-        Err(match RESPONSES.iter().find(|(field, _)| self.extra_field(field).is_some()) {
-            Some((_, message)) => Rejected(format!(" is a response, not a message: append {message}")),
-            None => must_be(".role", "a non-empty string"),
-        })
+        let kind = self.kind();
+        let why = if self.role.is_some() || kind.is_empty() || kind == "message" {
+            return must_be(".role", "a non-empty string");
+        } else if self.extra_field("lc").is_some() && self.extra_field("kwargs").is_some() {
+            "this is a serialised object of LangChain, so send its `kwargs` with a `role`"
+        } else if shape::names_speaker(&kind) {
+            "`type` stands for it only if the text is in `content` or `parts`"
+        } else {
+            "`type` names neither a speaker nor a known item. For a provider's newer item, name its `format`"
+        };
+        Rejected(format!(".role is missing: {why}"))
     }
 
     /// The metadata to store. For a `UIMessage`, whitespace in the stored object tells whether it was sent as
@@ -160,15 +187,16 @@ impl<'a> Sent<'a> {
         self.extra_field("type").and_then(string).unwrap_or_default()
     }
 
-    /// Whether this is an item of OpenAI Responses that is not a message.
-    pub(super) fn is_item(&self, format: Option<Format>) -> bool {
+    /// Whether this is a provider's item that is not a message, and so needs no role. Unless the client names
+    /// the format, the item must be a known one.
+    pub(super) fn is_item(&self, json: &str, format: Option<Format>) -> bool {
         let is_message = self.parts.is_some() || self.role.is_some() && self.content.is_some();
         let is_named = format == Some(Format::OpenaiResponses);
         match &*self.kind() {
             // LiteLLM gives its reasoning a role, and the content of a message.
             "reasoning" if is_named && self.parts.is_none() => true,
             _ if is_message => false,
-            "message" => false,
+            "message" | "text" => false,
             // The `type` of a reference is optional.
             "" => {
                 is_named
@@ -176,9 +204,10 @@ impl<'a> Sent<'a> {
                     && self.extra_fields.len() == 1
                     && self.extra_field("id").is_some()
             }
+            kind if is_named => shape::can_be_item(kind, self.extra_field("id")),
             kind => {
-                let has_id = self.extra_field("id").or(self.extra_field("call_id")).is_some();
-                is_named || shape::is_item(kind) || has_id && self.role.is_none() && self.content.is_none()
+                shape::is_item(kind)
+                    && is_complete(Format::OpenaiResponses, kind, &Object::read(json).unwrap_or_default())
             }
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod bare;
 pub mod date;
 pub mod original;
 pub mod redacted;
+pub(crate) mod required;
 pub(crate) mod shape;
 pub mod timed;
 

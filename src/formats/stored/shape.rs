@@ -8,10 +8,11 @@ use std::ops::{BitAnd, BitOr};
 
 use crate::Format;
 use crate::json::fields::Object;
-use crate::json::items;
+use crate::json::{items, string};
 use crate::stored::LOADED_TOOLS;
+use crate::stored::required::is_complete;
 use crate::stored::{SentAs, Stored, is_call, kind, text_alone};
-use fastpaca_conversation::REDACTED_PART;
+use fastpaca_conversation::{REDACTED_PART, Speaker};
 
 /// A set of formats. The AI SDK has two kinds of messages, so it counts twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,9 +70,16 @@ impl BitAnd for Formats {
     }
 }
 
-/// The formats that have such a part. `None` if it is unknown. Where providers share a `type`, a field tells
-/// them apart.
+/// The formats that have such a part. `None` if it is unknown, or if it lacks their
+/// [required fields](super::required).
 pub(crate) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
+    of_type(kind, part).filter(|formats| {
+        Format::ALL.into_iter().all(|format| !formats.admits(format) || is_complete(format, kind, part))
+    })
+}
+
+/// The formats that have a part of this `type`. Where providers share a `type`, a field tells them apart.
+fn of_type(kind: &str, part: &Object<'_>) -> Option<Formats> {
     let has = |name| part.has(name);
     Some(match kind {
         "text" if has("text") => return of_text(part),
@@ -150,6 +158,7 @@ pub(crate) fn of_field(name: &str, value: &str) -> Option<(Formats, Purpose)> {
         "clear_at" | "output_config" => (ANTHROPIC, Request),
         "providerOptions" => (MODEL, Request),
         "type" if value == r#""message""# => (RESPONSES | ANTHROPIC, Envelope),
+        "type" if string(value).is_some_and(|kind| names_speaker(&kind)) => (ALL, Bookkeeping),
         "id" => (RESPONSES | ANTHROPIC | UI, Envelope),
         "phase" => (RESPONSES, Envelope),
         "status" if matches!(value, r#""completed""# | r#""incomplete""# | r#""in_progress""# | "null") => {
@@ -187,6 +196,19 @@ fn of_role(role: &str) -> Option<Formats> {
         "data" => UI,
         _ => return None,
     })
+}
+
+/// Whether the `type` of a message says who speaks, as LangChain's `human` and `ai` do. `function` does not,
+/// since it is also the `type` of a call.
+pub(crate) fn names_speaker(kind: &str) -> bool {
+    let kind = kind.trim();
+    Speaker::of(kind.as_bytes()).is_some() && !kind.eq_ignore_ascii_case("function")
+}
+
+/// Whether an object with this `type` and `id` can be a provider's item, even one that is newer than this
+/// server. A row of an application's table, or a serialised object of LangChain, cannot.
+pub(crate) fn can_be_item(kind: &str, id: Option<&str>) -> bool {
+    is_item(kind) || !names_speaker(kind) && id.is_none_or(|id| id == "null" || id.starts_with('"'))
 }
 
 /// Whether this is the `type` of a known item of OpenAI Responses that is not a message.
@@ -322,7 +344,7 @@ pub(crate) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
         let kind = kind(part);
         // Servers that imitate an API adopt these from other formats.
         let is_shared = matches!(&*kind, "text" | "thinking" | "reasoning" | "refusal" | "input_audio");
-        let formats = of_part(&kind, &Object::read(part).unwrap_or_default());
+        let formats = of_type(&kind, &Object::read(part).unwrap_or_default());
         !is_shared && formats.is_some_and(|formats| !formats.admits(format))
     };
     let field = if stored.sent_as.is_some() { "content" } else { "parts" };

@@ -127,10 +127,11 @@ impl MovedOn {
 
 impl NewEvent<'_> {
     pub fn read(&self) -> Result<Message<'_>, Rejected> {
-        let mut message = Message::read(&self.json, self.format)?;
-        if self.format.is_none() {
-            message.find_id();
+        if self.format.is_some() {
+            return Message::read(&self.json, self.format);
         }
+        let mut message = Message::read_stored(&self.json)?;
+        message.find_id();
         Ok(message)
     }
 }

@@ -120,7 +120,7 @@ fn no_view_shows_signals_or_empty_chunks() {
 #[test]
 fn other_roles_are_hidden() {
     for role in ["system", "System", "developer", "data", "critic", "user "] {
-        let body = stored(&json!({"role": role, "content": "secret"}).to_string(), None);
+        let body = format!(r#""role":"{role}","parts":[{{"type":"text","text":"secret"}}],"metadata":{{}}"#);
         assert_eq!([View::Text, View::Messages].map(|view| view.message(&body)), [None, None], "{role}");
     }
 }

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::dates;
 use super::destination::{Existing, Options};
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
-use crate::formats::json::fields_of;
+use crate::formats::json::{fields_of, get_field};
 
 /// The settings of a new conversation, unless the file or the options have others. The packages choose this
 /// policy too. The budget fits the context of most models, and a read can name its own.
@@ -77,8 +77,9 @@ impl<'a> ConversationFields<'a> {
         if !described.starts_with('{') {
             return Err("`conversation` must be an object".to_owned());
         }
-        let fields: ConversationFields =
+        let mut fields: ConversationFields =
             serde_json::from_str(described).map_err(|error| error.to_string())?;
+        fields.read_camel_case(described)?;
         for date in [fields.created_at, fields.updated_at].into_iter().flatten() {
             dates::read(date.get())?;
         }
@@ -95,6 +96,28 @@ impl<'a> ConversationFields<'a> {
             Some(_) => Err("the messages must follow the line with `conversation`, a line each".to_owned()),
             None => Ok(fields),
         }
+    }
+
+    /// Fills the missing fields from their camelCase forms. An expiry is rejected instead: earlier releases
+    /// ignored it, so a repeated import would begin to erase conversations.
+    fn read_camel_case(&mut self, described: &'a str) -> Result<(), String> {
+        let given = |name| get_field(described, name).filter(|json| *json != "null");
+        for (field, name) in [
+            (&mut self.created_at, "createdAt"),
+            (&mut self.updated_at, "updatedAt"),
+            (&mut self.token_budget, "tokenBudget"),
+            (&mut self.trigger_ratio, "triggerRatio"),
+        ] {
+            *field = field.or_else(|| serde_json::from_str(given(name)?).ok());
+        }
+        let has_expiry = self.expires_at.or(self.expires_in_seconds).is_some();
+        if !has_expiry && given("expiresAt").or(given("expiresInSeconds")).is_some() {
+            return Err(
+                "write `expires_at` and `expires_in_seconds`, not `expiresAt` and `expiresInSeconds`"
+                    .to_owned(),
+            );
+        }
+        Ok(())
     }
 
     pub(super) fn id(&self) -> Result<String, String> {

@@ -15,18 +15,53 @@ use crate::formats::stored::date::date;
 /// The fields that may have the date of an event, the best first.
 const DATE_FIELDS: [&str; 2] = ["created_at", "inserted_at"];
 
-/// Returns an event with its date in a spelling that the server reads. Fails if the date is unreadable.
-pub(in crate::cli::conversations) fn with_readable_date(event: &str) -> Result<Cow<'_, str>, String> {
+/// Which dates a release converts. Idempotency keys cover the converted lines, so a command that repeats the
+/// run of an earlier release must convert as that release did.
+#[derive(Clone, Copy)]
+pub(in crate::cli::conversations) enum Conversion {
+    /// `import` up to release 0.7.0, and `append` up to 0.8.0.
+    Nothing,
+    /// Up to release 0.9.0.
+    SnakeCase,
+    AnyCase,
+}
+
+impl Conversion {
+    pub(in crate::cli::conversations) const EARLIER: [Conversion; 2] =
+        [Conversion::Nothing, Conversion::SnakeCase];
+
+    /// Returns an event with its date in a spelling that the server reads. Fails if the date is unreadable.
+    pub(in crate::cli::conversations) fn apply(self, event: &str) -> Result<Cow<'_, str>, String> {
+        match self {
+            Conversion::Nothing => Ok(event.into()),
+            Conversion::AnyCase if date_field(event).is_none() => with_camel_case_date(event),
+            Conversion::SnakeCase | Conversion::AnyCase => with_snake_case_date(event),
+        }
+    }
+}
+
+/// Adds the date in `createdAt`, as Prisma and Drizzle name it. That field stays, since it belongs to a
+/// `UIMessage` of AI SDK 4, and earlier imports have stored it.
+fn with_camel_case_date(event: &str) -> Result<Cow<'_, str>, String> {
+    Ok(match &*dates::normalised(get_field(event, "createdAt").unwrap_or_default())? {
+        "null" => event.into(),
+        at => with_date(event, at).into(),
+    })
+}
+
+fn with_snake_case_date(event: &str) -> Result<Cow<'_, str>, String> {
     let Some(given) = date_field(event) else { return Ok(event.into()) };
     match dates::normalised(given) {
         Ok(normalised) if normalised == given => Ok(event.into()),
         // Keep an exported line as it is: the server stores any value of `created_at`, and an export must
         // import unchanged.
         _ if is_exported(event) => Ok(event.into()),
-        normalised => {
-            Ok(format!(r#"{{{},"created_at":{}}}"#, fields_without_date(event), normalised?).into())
-        }
+        normalised => Ok(with_date(event, &normalised?).into()),
     }
+}
+
+fn with_date(event: &str, at: &str) -> String {
+    format!(r#"{{{},"created_at":{at}}}"#, fields_without_date(event))
 }
 
 /// Whether `fastpaca export` wrote this line.
@@ -122,11 +157,7 @@ pub(super) fn compared_with(event: &str, logged: &str) -> Comparison {
         return Comparison::Different;
     };
     event.token_count = event.token_count.or(logged.token_count);
-    let is_alike = if is_redacted {
-        event.role == logged.role
-    } else {
-        Digests::of(&[event]).whole == Digests::of(&[logged]).whole
-    };
+    let is_alike = if is_redacted { event.role.trim() == logged.role.trim() } else { event.is_like(logged) };
     match (is_alike, has_other_date) {
         (false, _) => Comparison::Different,
         (true, true) => Comparison::OtherDate,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::beginning::{Beginning, ConversationFields};
 use super::destination::{Destination, Options};
-use super::event::{text_digest_of, with_readable_date};
+use super::event::{Conversion, text_digest_of};
 use super::load::Load;
 use super::log::Begun;
 use super::parents::{self, Child};
@@ -166,7 +166,7 @@ fn check(input: &mut Input, options: &Options) -> Result<Checked, String> {
             is_whole.push(false);
         } else {
             recognise::check_event(&line.text).map_err(at)?;
-            with_readable_date(&line.text).map_err(at)?;
+            Conversion::AnyCase.apply(&line.text).map_err(at)?;
             is_whole.push(true);
         }
         before = input.position();

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::beginning::ConversationFields;
 use super::copies::CopiedLines;
 use super::destination::Destination;
-use super::event::{Comparison, compared_with, dated, has_unread_date, is_result, with_readable_date};
+use super::event::{Comparison, Conversion, compared_with, dated, has_unread_date, is_result};
 use super::lines::EventLines;
 use super::repeat::Target;
 use super::report::{Imported, Stopped};
@@ -178,7 +178,8 @@ impl<'a> Begun<'a> {
         run.done = Appended { events: known, known };
         run.keeps_ids = self.edits.has_ids;
         run.is_copy = true;
-        let keeps_spelling = known == 0 && self.last_seq > 0 && was_sent_unconverted(&run, lines).await?;
+        let has_other_events = known == 0 && self.last_seq > 0;
+        let conversion = if has_other_events { conversion(&run, lines).await? } else { Conversion::AnyCase };
         let mut batches = Batches::after(known);
         let mut copied = CopiedLines::of(edits);
         for _ in 0..known {
@@ -221,8 +222,7 @@ impl<'a> Begun<'a> {
             copied.pass(&text);
             last_seq += 1;
             target.version += 1;
-            let text = if keeps_spelling { text } else { with_readable_date(&text)?.into_owned() };
-            let event = Line { number, text: dated(text) };
+            let event = Line { number, text: dated(conversion.apply(&text)?.into_owned()) };
             send(&mut run, batches.add(&event)).await?;
             bar.set_position(lines.input.read_bytes());
         }
@@ -343,24 +343,38 @@ async fn put(client: &Client, id: &str, body: String, is_deleted: bool) -> Resul
     }
 }
 
-/// Whether a release up to 0.7.0 has appended these lines without converting their dates. If the log begins
-/// with other events, only the batches' idempotency keys prevent duplicates, so the lines must stay
-/// unconverted.
-async fn was_sent_unconverted(run: &Run<'_>, lines: &mut EventLines<'_>) -> Result<bool, Stopped> {
+/// Returns the conversion of the earlier release that has appended these lines, or else the current one. If
+/// the log begins with other events, only the batches' idempotency keys prevent duplicates.
+async fn conversion(run: &Run<'_>, lines: &mut EventLines<'_>) -> Result<Conversion, Stopped> {
+    for earlier in Conversion::EARLIER {
+        if was_sent_with(earlier, run, lines).await? {
+            return Ok(earlier);
+        }
+    }
+    Ok(Conversion::AnyCase)
+}
+
+/// Whether the server knows the first batch that an `earlier` conversion makes differently.
+async fn was_sent_with(
+    earlier: Conversion,
+    run: &Run<'_>,
+    lines: &mut EventLines<'_>,
+) -> Result<bool, Stopped> {
     let first = lines.input.position();
     let mut batches = Batches::after(0);
-    let mut needs_conversion = false;
+    let mut differs = false;
     let batch = loop {
         let Some(Line { number, text }) = lines.next()? else { break batches.end() };
-        let full = batches.add(&Line { number, text: dated(text.clone()) });
-        if needs_conversion && full.is_some() {
+        let sent = earlier.apply(&text)?;
+        let full = batches.add(&Line { number, text: dated(sent.to_string()) });
+        if differs && full.is_some() {
             break full;
         }
-        needs_conversion |= with_readable_date(&text)? != text;
+        differs |= Conversion::AnyCase.apply(&text)? != sent;
     };
     lines.input.go_to(first)?;
     match batch {
-        Some(batch) if needs_conversion => run.has_sent(&batch, 0).await.map_err(Stopped::Unfit),
+        Some(batch) if differs => run.has_sent(&batch, 0).await.map_err(Stopped::Unfit),
         _ => Ok(false),
     }
 }

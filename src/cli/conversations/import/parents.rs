@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::beginning::ConversationFields;
-use super::event::{dated, id_of, with_readable_date};
+use super::event::{Conversion, dated, id_of};
 use super::lines::next_line;
 use super::tree::{Node, Tree};
 use crate::cli::conversations::recognise;
@@ -69,5 +69,5 @@ fn node(line: &str, previous: Option<&str>) -> Result<Node<String>, String> {
     };
     recognise::check_event(event)?;
     let id = id_of(event).ok_or("if lines name their parents, each event needs an `id` that is a string")?;
-    Ok(Node { id, parent, message: Some(dated(with_readable_date(event)?.into_owned())) })
+    Ok(Node { id, parent, message: Some(dated(Conversion::AnyCase.apply(event)?.into_owned())) })
 }

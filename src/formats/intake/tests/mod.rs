@@ -1,3 +1,4 @@
+mod roles;
 mod round_trips;
 
 use std::collections::BTreeMap;
@@ -191,7 +192,7 @@ fn rejections_name_the_field() {
     for (sent, rejection) in [
         ("3", " must be an object"),
         (r#"{"role":7,"content":"a"}"#, ".role must be a non-empty string"),
-        (r#"{"type":"ai","content":"a"}"#, ".role must be a non-empty string"),
+        (r#"{"type":"message","content":"a"}"#, ".role must be a non-empty string"),
         (r#"{"role":"user"}"#, ".parts must be an array of objects"),
         (r#"{"id":"c","choices":[]}"#, " is a response, not a message: append `choices[0].message`"),
         (r#"{"id":"r","output":[]}"#, " is a response, not a message: append the items of `output`"),

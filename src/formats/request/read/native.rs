@@ -11,6 +11,7 @@ use crate::json::get_field;
 use crate::stored::LOADED_TOOLS;
 use crate::stored::SentAs;
 use crate::stored::bare::SENT_TYPE;
+use crate::stored::required::is_complete;
 use crate::stored::shape;
 
 impl<'a> Reader<'a> {
@@ -25,6 +26,12 @@ impl<'a> Reader<'a> {
         if kind == LOADED_TOOLS {
             source.loads_tools = source.sent_as == Some(SentAs::Beside) && self.target.loads_tools();
             return source.loads_tools;
+        }
+        // Releases up to 0.9.0 stored any object with a `type` and an `id` as an item.
+        let id = || part.iter().find(|(name, _)| *name == "id").map(|(_, id)| id);
+        let is_row = source.sent_as == Some(SentAs::Item) && !shape::can_be_item(kind, id());
+        if is_row || !is_complete(format, kind, part) {
+            return false;
         }
         if let Some(sent) = source.format() {
             return sent == format;

@@ -5,6 +5,7 @@ mod changed;
 mod encodings;
 mod fallback;
 mod letters;
+mod lookalikes;
 mod models;
 mod odd;
 mod open;

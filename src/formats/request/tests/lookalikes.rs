@@ -1,0 +1,88 @@
+//! Rows and parts of other products that resemble those of a provider.
+
+use serde_json::{Value, json};
+
+use super::rare::{asked, bodies, said, user_message};
+use super::sdk::stored;
+use super::{changes, made, messages, shown};
+use crate::Format;
+
+fn text() -> Value {
+    json!({"type": "text", "text": "See."})
+}
+
+#[test]
+fn a_part_without_the_providers_fields_is_not_copied() {
+    for part in [
+        json!({"type": "text", "text": {"value": "Hm.", "annotations": []}}),
+        json!({"type": "thinking", "content": "Hm."}),
+        json!({"type": "redacted_thinking"}),
+        json!({"type": "thought", "content": "Hm."}),
+        json!({"type": "reasoning", "reasoning": "Hm."}),
+        json!({"type": "refusal", "reason": "No."}),
+        json!({"type": "output_text", "value": "Hm."}),
+        json!({"type": "custom", "data": {}}),
+        json!({"type": "fallback", "html": "<p>"}),
+        json!({"type": "program", "language": "c"}),
+        json!({"type": "video_call", "room": 7}),
+        json!({"type": "cachePoint"}),
+        json!({"type": "search_result", "source": "web", "hits": []}),
+    ] {
+        // The unknown part must not become a provider's either.
+        let chat = |content| [user_message(), said("assistant", content), user_message()];
+        let sent = chat(json!([part, {"type": "chart"}, text()]));
+        for format in Format::ALL {
+            let expected = asked(&chat(json!([{"type": "chart"}, text()])), format);
+            assert_eq!(asked(&sent, format), expected, "{part} in {format:?}");
+            assert!(changes(&shown(&bodies(&sent)), format).iter().any(|(seq, _)| *seq == 2), "{part}");
+        }
+    }
+}
+
+#[test]
+fn a_picture_of_another_product_is_translated() {
+    let url = "data:image/png;base64,AA==";
+    let picture = |part: Value| [said("user", json!([part, text()]))];
+    for part in [
+        json!({"type": "image", "image": {"url": url}}),
+        json!({"type": "input_image", "image": url}),
+        json!({"type": "image", "source": "upload", "url": url}),
+        json!({"type": "file", "file": {"uri": url}}),
+    ] {
+        for format in Format::ALL {
+            let expected = asked(&picture(json!({"type": "image", "url": url})), format);
+            assert_eq!(asked(&picture(part.clone()), format), expected, "{part} in {format:?}");
+        }
+    }
+}
+
+#[test]
+fn a_row_that_was_stored_as_an_item_is_not_sent_as_one() {
+    for row in [
+        json!({"id": "1", "type": "human", "body": "Hi."}),
+        json!({"lc": 1, "type": "constructor", "id": ["HumanMessage"], "kwargs": {"content": "Hi."}}),
+    ] {
+        let old = format!(r#""role":"assistant","parts":[{row}],"metadata":{{}},"sent_as":"item""#);
+        let bodies = [old, stored(&user_message(), None)];
+        let request = made(&shown(&bodies), Format::OpenaiResponses, false).unwrap();
+        assert_eq!(messages(&request), [user_message()]);
+    }
+}
+
+/// `model_dump()` of LangChain's messages.
+#[test]
+fn messages_whose_type_names_the_speaker_keep_their_roles() {
+    let call = json!({"name": "stock", "args": {"item": "M8"}, "id": "call_1", "type": "tool_call"});
+    let dumped = [
+        json!({"type": "human", "content": "Well?", "additional_kwargs": {}, "id": null}),
+        json!({"type": "ai", "content": "", "tool_calls": [call], "invalid_tool_calls": []}),
+        json!({"type": "tool", "content": "41", "tool_call_id": "call_1", "status": "success"}),
+    ];
+    for format in Format::ALL {
+        let request = json!(asked(&dumped, format).unwrap()).to_string();
+        assert!(["Well?", "M8", "41"].iter().all(|said| request.contains(said)), "{request}");
+        assert!(!request.contains("human"), "{request}");
+    }
+    let roles = asked(&dumped, Format::OpenaiChat).unwrap().into_iter().map(|it| it["role"].clone());
+    assert_eq!(Vec::from_iter(roles), ["user", "assistant", "tool"]);
+}
