@@ -55,6 +55,7 @@ pub use fork::{Fill, FillPart, Fork, ForkPlan, Records};
 pub use id::{ConversationId, IdDigest, InvalidId, MAX_ID_BYTES};
 pub use messages::codec::FrameLocation;
 pub use messages::hints::{Hints, Receipt};
+pub use messages::interactions::GEMINI_INTERACTIONS;
 pub use messages::kinds::is_file;
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,

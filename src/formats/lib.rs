@@ -12,6 +12,8 @@
 //! | `bare_content` | in `content`, each without a `type` (Bedrock) |
 //! | `bare_parts` | in `parts`, each without a `type` (Gemini) |
 //! | `item` | nowhere: it was an item, which is the only part (OpenAI Responses) |
+//! | `step` | nowhere: it was a [step](stored::step), which is the only part (Gemini Interactions) |
+//! | `step_content` | in the `content` of a step, whose `type` became the role |
 //! | `beside` | nowhere: the first part repeats another field, such as a `refusal` or a `content` that is no text |
 //!
 //! Entries of `tool_calls` become parts after those of the content. A part without a `type` gets one.
@@ -70,6 +72,7 @@ pub mod sync;
 pub mod tokens;
 pub mod view;
 
+use fastpaca_conversation::GEMINI_INTERACTIONS;
 #[cfg(feature = "rules")]
 pub use providers::rules::broken as broken_rules;
 
@@ -80,16 +83,18 @@ pub enum Format {
     OpenaiResponses,
     Anthropic,
     Gemini,
+    GeminiInteractions,
     Bedrock,
     AiSdk,
 }
 
 impl Format {
-    pub const ALL: [Format; 6] = [
+    pub const ALL: [Format; 7] = [
         Format::OpenaiChat,
         Format::OpenaiResponses,
         Format::Anthropic,
         Format::Gemini,
+        Format::GeminiInteractions,
         Format::Bedrock,
         Format::AiSdk,
     ];
@@ -101,9 +106,15 @@ impl Format {
             Format::OpenaiResponses => "openai-responses",
             Format::Anthropic => "anthropic",
             Format::Gemini => "gemini",
+            Format::GeminiInteractions => GEMINI_INTERACTIONS,
             Format::Bedrock => "bedrock",
             Format::AiSdk => "ai-sdk",
         }
+    }
+
+    /// Whether it is one of the two APIs of Gemini.
+    pub(crate) fn is_googles(self) -> bool {
+        matches!(self, Format::Gemini | Format::GeminiInteractions)
     }
 
     pub fn parse(name: &str) -> Option<Format> {

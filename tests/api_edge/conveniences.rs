@@ -58,7 +58,7 @@ async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
     assert_eq!(shown.iter().map(|message| message["seq"].clone()).collect::<Vec<_>>(), [1, 2, 4]);
     let tokens = shown.iter().map(|message| message["token_count"].as_u64().unwrap());
     assert_eq!(window["used_tokens"], tokens.sum::<u64>());
-    for format in ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"] {
+    for format in crate::reduced::FORMATS {
         let request = client.get(&format!("{id}/window?format={format}")).await.expect(200).text;
         assert!(request.contains("Seen.") && !request.contains("stars"), "{request}");
     }

@@ -27,6 +27,7 @@ mod hostile;
 mod http;
 mod identity;
 mod ids;
+mod interactions;
 mod lists;
 mod local_models;
 mod operations;

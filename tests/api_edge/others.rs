@@ -267,7 +267,7 @@ async fn a_request_fits_with_its_excerpts_and_sent_names_them() {
     me.client.post(&me.calling, json!({"events": events})).await.expect(201);
     me.client.put(&me.calling, json!({"policy": "auto"})).await.expect(200);
 
-    for format in ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"] {
+    for format in crate::reduced::FORMATS {
         for (context_tokens, has_room) in [(20_000, true), (2_500, false)] {
             let path = format!("{}/window?format={format}", me.calling);
             let call = json!({"model": "gpt-4o", "context_tokens": context_tokens, "output_tokens": 100});

@@ -6,19 +6,19 @@ use support::messages::user;
 
 use crate::harness::{Client, TestServer, fresh};
 
-pub(crate) const FORMATS: [&str; 6] =
-    ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
+pub(crate) const FORMATS: [&str; 7] =
+    ["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"];
 
 async fn window(client: &Client, id: &str, query: &str) -> Value {
     client.get(&format!("{id}/window?{query}")).await.expect(200).json
 }
 
 /// A call and its result in the shape of each provider.
-fn rounds(log: &str) -> [Value; 7] {
+fn rounds(log: &str) -> [Value; 8] {
     rounds_with(&json!({}), log)
 }
 
-fn rounds_with(input: &Value, log: &str) -> [Value; 7] {
+fn rounds_with(input: &Value, log: &str) -> [Value; 8] {
     let function = json!({"name": "read_log", "arguments": input.to_string()});
     let of_sdk = |kind: &str| json!({"type": kind, "toolCallId": "c1", "toolName": "read_log"});
     let with = |mut part: Value, name: &str, value: Value| {
@@ -51,6 +51,10 @@ fn rounds_with(input: &Value, log: &str) -> [Value; 7] {
         json!([
             {"role": "assistant", "content": [with(of_sdk("tool-call"), "input", input.clone())]},
             {"role": "tool", "content": [with(of_sdk("tool-result"), "output", json!({"type": "text", "value": log}))]},
+        ]),
+        json!([
+            {"type": "function_call", "id": "c1", "name": "read_log", "arguments": input},
+            {"type": "function_result", "call_id": "c1", "result": [{"type": "text", "text": log}]},
         ]),
         json!([{"id": "m1", "role": "assistant", "parts": [with(exchange, "output", json!(log))]}]),
     ]

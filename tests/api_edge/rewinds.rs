@@ -125,7 +125,7 @@ async fn requests_of_every_format_are_made_of_what_is_left() {
     client.post(&id, json!({"events": events})).await.expect(201);
     rewind(&client, &id, json!({"to_seq": 2})).await.expect(200);
     client.post(&id, json!({"event": result("forty-one")})).await.expect(201);
-    for format in ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"] {
+    for format in crate::reduced::FORMATS {
         let next = client.get(&format!("{id}/window?format={format}")).await.expect(200).json;
         let request = next["request"].to_string();
         assert!(request.contains("forty-one") && request.contains("stock"), "{format}: {request}");

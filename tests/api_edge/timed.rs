@@ -10,7 +10,8 @@ use crate::harness::{Client, fresh};
 const FRIDAY: &str = "2027-03-26T10:00:59.9+01:00";
 const LATER: &str = "2027-03-29T08:00:00+02:00";
 const LINE: &str = "[Sent Friday 2027-03-26 10:00 +01:00]";
-const FORMATS: [&str; 6] = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
+const FORMATS: [&str; 7] =
+    ["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"];
 
 pub(crate) fn timed(mut message: Value, at: impl Into<Value>) -> Value {
     message["created_at"] = at.into();

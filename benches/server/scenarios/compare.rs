@@ -63,7 +63,9 @@ impl Bench {
     }
 
     fn compare_windows(&mut self, programs: [&str; 2]) -> Result<(), Error> {
-        let formats: Vec<Option<usize>> = iter::once(None).chain((0..Format::ALL.len()).map(Some)).collect();
+        // The other build may be the last release, which lacks this format.
+        let shared = (0..Format::ALL.len()).filter(|index| Format::ALL[*index] != Format::GeminiInteractions);
+        let formats: Vec<Option<usize>> = iter::once(None).chain(shared.map(Some)).collect();
         let mut measured = vec![Vec::new(); formats.len()];
         // So few that the messages of all of them stay in the server's cache.
         let count = self.conversations / 4;

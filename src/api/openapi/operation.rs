@@ -34,8 +34,15 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// The parameter `format`.
-    pub(crate) const FORMAT: Kind =
-        Kind::OneOf(&["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]);
+    pub(crate) const FORMAT: Kind = Kind::OneOf(&[
+        "openai-chat",
+        "openai-responses",
+        "anthropic",
+        "gemini",
+        "gemini-interactions",
+        "bedrock",
+        "ai-sdk",
+    ]);
 }
 
 type Schemas = Vec<(String, RefOr<Schema>)>;

@@ -70,6 +70,9 @@ impl Instructions {
                 system["parts"] = [json!({"text": text_of(&instructions)})].into_iter().chain(own).collect();
                 system
             }),
+            Format::GeminiInteractions => set(request, "system_instruction", |own| {
+                text_of(&json!([{"text": text_of(&instructions)}, {"text": own}])).into()
+            }),
             // Many chat templates accept only one system message.
             Format::OpenaiChat => {
                 let is_system =

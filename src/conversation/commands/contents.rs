@@ -10,6 +10,7 @@ use super::replies::{EndReply, ReplyStep};
 use super::write::Write;
 use crate::fork::{Fill, FillPart};
 use crate::messages::hints::Receipt;
+use crate::messages::interactions::{GEMINI_INTERACTIONS, is_of_interactions};
 use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
 use crate::record::queue::QueueChange;
@@ -278,7 +279,11 @@ impl Action {
 
     /// The oldest version of the peer protocol whose nodes can read this action and apply it identically.
     pub fn required_protocol(&self) -> u16 {
+        let mut has_step = false;
+        self.visit_bodies(|body| has_step |= is_of_interactions(body));
         match self {
+            _ if has_step => PROTOCOL_21,
+            Action::BeginReply(begin) if begin.format == GEMINI_INTERACTIONS => PROTOCOL_21,
             Action::StopTurn | Action::Redact { ends_summaries: true, .. } => PROTOCOL_21,
             Action::Retain(Some(period)) if !period.keys.is_empty() => PROTOCOL_21,
             Action::Fill(Fill { part: FillPart::Redacted { ends_summaries: true, .. }, .. }) => PROTOCOL_21,

@@ -10,7 +10,19 @@ use crate::receipt::overflow::has_number_as_code;
 /// language.
 const GLM_REFUSAL: &str = "1301";
 /// Words that indicate a refusal in the code or type of an error, or in the name of an exception.
-const WORDS: [&str; 6] = ["policy", "policies", "safety", "moderation", "guardrail", "content_filter"];
+const WORDS: [&str; 11] = [
+    "policy",
+    "policies",
+    "safety",
+    "moderation",
+    "guardrail",
+    "content_filter",
+    "content_blocked",
+    "prohibited_content",
+    "recitation",
+    "blocklist",
+    "spii",
+];
 /// Phrases that indicate a refusal in an error's message. They come from the providers' documentation, their
 /// SDKs and public reports.
 const PHRASES: [&str; 34] = [

@@ -45,9 +45,10 @@ const TEMPLATE: [&str; 7] =
     ["template", "jinja", "while executing", "roles must", "system message", "tool call", "no user query"];
 /// Error codes that indicate an invalid request when there is no status: in an error inside a stream, or from
 /// an AI SDK provider that cannot convert a part, such as a type of file.
-const INVALID: [&str; 17] = [
+const INVALID: [&str; 18] = [
     "invalid_request",
     "invalid_argument",
+    "parameter_unknown",
     "invalid_prompt",
     "validationexception",
     "badrequest",

@@ -13,6 +13,7 @@ pub mod hints;
 mod parts;
 mod role;
 mod sent;
+mod step;
 
 use std::borrow::Cow;
 
@@ -82,7 +83,9 @@ impl<'a> Message<'a> {
     }
 
     fn of_sent(json: &'a str, sent: &Sent<'a>, format: Option<Format>) -> Result<Message<'a>, Rejected> {
-        let mut message = if sent.is_item(json, format) {
+        let mut message = if sent.is_step(format) {
+            Message::of_step(json, sent)?
+        } else if sent.is_item(json, format) {
             sent.check_item(format)?;
             Message::of_item(json, sent)?
         } else {

@@ -122,7 +122,7 @@ fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Re
     Ok(found)
 }
 
-fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, Rejected> {
+pub(super) fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, Rejected> {
     let nothing =
         Found { parts: Vec::new(), json: None, sent_as: None, kept_by_first: None, extra_fields: Vec::new() };
     let Some(content) = &sent.content else { return Ok(nothing) };
@@ -209,10 +209,10 @@ fn is_consistent(sent_as: SentAs, parts: &[Part<'_>]) -> bool {
         })
     };
     match sent_as {
-        SentAs::Content | SentAs::Beside => true,
+        SentAs::Content | SentAs::StepContent | SentAs::Beside => true,
         SentAs::BareParts => named_by(bare::gemini),
         SentAs::BareContent => named_by(bare::bedrock),
-        SentAs::Item => parts.len() <= 1,
+        SentAs::Item | SentAs::Step => parts.len() <= 1,
     }
 }
 

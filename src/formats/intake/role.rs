@@ -20,6 +20,8 @@ pub(super) struct Role<'a> {
 impl<'a> Role<'a> {
     pub(super) const ASSISTANT: Role<'a> = Role::known(r#""assistant""#, "assistant");
     pub(super) const TOOL: Role<'a> = Role::known(r#""tool""#, "tool");
+    pub(super) const USER: Role<'a> = Role::known(r#""user""#, "user");
+    pub(super) const SYSTEM: Role<'a> = Role::known(r#""system""#, "system");
 
     const fn known(json: &'a str, text: &'a str) -> Role<'a> {
         Role { json, text: Cow::Borrowed(text), needs_trimming: false }

@@ -19,11 +19,12 @@ const EXTRA_FIELDS_MAX: usize = 64;
 const STAMPS: [&str; 4] = ["seq", "to_seq", "inserted_at", "taken_back"];
 
 /// Fields that identify a provider's whole response, each with what the client should append instead.
-const RESPONSES: [(&str, &str); 6] = [
+const RESPONSES: [(&str, &str); 7] = [
     ("choices", "`choices[0].message`"),
     ("candidates", "`candidates[0].content`"),
     ("stopReason", "`output.message`"),
     ("output", "the items of `output`"),
+    ("steps", "the items of `steps`"),
     ("finish_reason", "`message`"),
     ("finishReason", "`content`"),
 ];
@@ -126,6 +127,10 @@ impl<'a> Sent<'a> {
 
     pub(super) fn extra_field(&self, name: &str) -> Option<&'a str> {
         self.extra_fields.iter().find(|field| field.name == name).map(|field| field.value)
+    }
+
+    pub(super) fn has_role(&self) -> bool {
+        self.role.is_some()
     }
 
     /// The role of a message that is not an item. It is never guessed.

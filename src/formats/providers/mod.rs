@@ -8,13 +8,14 @@
 //! | `rules.rs` | what the provider rejects, for tests |
 //!
 //! Stored messages of all formats have [one reader](crate::request::read), since a conversation may mix them
-//! and most differ only in names. The AI SDK adds a `read.rs` for its tool parts, and files for continued
-//! messages and attempts.
+//! and most differ only in names. A `read.rs` adds what only one format has, such as the AI SDK's tool
+//! parts. The AI SDK also has files for continued messages and attempts.
 
 pub(super) mod ai_sdk;
 mod anthropic;
 mod bedrock;
 mod gemini;
+pub(super) mod gemini_interactions;
 mod openai_chat;
 mod openai_responses;
 #[cfg(any(test, feature = "rules"))]
@@ -102,8 +103,8 @@ pub(super) struct Stream {
     pub(super) text_delta: fn(&str) -> Option<Cow<'_, str>>,
     /// The messages that a response adds up to. Everything else that the provider sends goes into the report.
     pub(super) assemble: fn(&Response<'_>, &mut Report) -> Vec<PartialJson>,
-    /// Whether each server-sent event is named after the `type` of its chunk.
-    pub(super) names_events: bool,
+    /// The field of a chunk that names its server-sent event. `None` if events have no names.
+    pub(super) event_name: Option<&'static str>,
     /// Whether `[DONE]` follows the last chunk.
     pub(super) ends_with_done: bool,
 }
@@ -124,6 +125,7 @@ impl Format {
             Format::OpenaiResponses => &openai_responses::PROVIDER,
             Format::Anthropic => &anthropic::PROVIDER,
             Format::Gemini => &gemini::PROVIDER,
+            Format::GeminiInteractions => &gemini_interactions::PROVIDER,
             Format::Bedrock => &bedrock::PROVIDER,
             Format::AiSdk => &ai_sdk::PROVIDER,
         }

@@ -63,11 +63,12 @@ const REDUCTIONS: [(char, Reductions); 7] = [
     ('A', Reductions::APPROXIMATE),
     ('K', Reductions::FOLDED),
 ];
-const FORMATS: [(&str, Format); 6] = [
+const FORMATS: [(&str, Format); 7] = [
     ("c", Format::OpenaiChat),
     ("r", Format::OpenaiResponses),
     ("a", Format::Anthropic),
     ("g", Format::Gemini),
+    ("i", Format::GeminiInteractions),
     ("b", Format::Bedrock),
     ("s", Format::AiSdk),
 ];

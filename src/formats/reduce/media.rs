@@ -22,7 +22,7 @@ const BASE64_LINE_MIN: usize = 60;
 pub(crate) const BLANK_IMAGE: &str = "\"data:image/png;base64,\
     iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==\"";
 /// Gemini's signature of a reply with a generated image contains that image, and is larger than this.
-const IMAGE_SIGNATURE_BYTES_MIN: usize = 256 << 10;
+pub(crate) const IMAGE_SIGNATURE_BYTES_MIN: usize = 256 << 10;
 /// The placeholder that Google accepts as a signature.
 const NO_SIGNATURE: &str = r#""skip_thought_signature_validator""#;
 /// Longest file name that a placeholder repeats.
@@ -104,6 +104,9 @@ impl<'a> Finder<'a> {
         let before = self.patch.edits.len();
         let kind = kind(item);
         self.value("", item, depth);
+        if let Some(signature) = get_field(item, "signature").filter(|_| kind == "thought") {
+            self.value("thoughtSignature", signature, depth);
+        }
         let named = kind_of(item);
         let Some(noun) = noun(&named) else { return };
         let is_linked = match self.links {

@@ -37,8 +37,8 @@ pub struct Assembly<'a> {
     pub continued: Option<&'a str>,
     /// The maximum size of all messages together, in their stored form.
     pub max_bytes: usize,
-    /// The maximum number of messages. Each response of the model becomes one message, or one per item in
-    /// OpenAI Responses.
+    /// The maximum number of messages. Each response of the model becomes one message, or one per item or
+    /// step.
     pub max_messages: usize,
 }
 
@@ -220,6 +220,9 @@ impl Assembly<'_> {
         chunks.filter_map(|chunk| self.format.text_delta(chunk)).for_each(|piece| text.append(&piece));
         PartialJson::Json(match self.format.of_messages() {
             Some(Format::Gemini) => format!(r#"{{"role":"model","parts":[{{"text":{text}}}]}}"#),
+            Some(Format::GeminiInteractions) => {
+                format!(r#"{{"type":"model_output","content":[{{"type":"text","text":{text}}}]}}"#)
+            }
             Some(Format::Bedrock) => format!(r#"{{"role":"assistant","content":[{{"text":{text}}}]}}"#),
             Some(Format::AiSdk) => {
                 format!(r#"{{"role":"assistant","parts":[{{"type":"text","text":{text}}}]}}"#)

@@ -7,6 +7,7 @@
 use super::draft::{PartialJson, field};
 use crate::json::fields::{content, literal};
 use crate::json::items;
+use crate::stored::step::MODEL_OUTPUT;
 use fastpaca_conversation::MAX_PARTS;
 
 /// Fields of a message that are never cut.
@@ -168,9 +169,9 @@ fn drop_result(part: &mut PartialJson) -> bool {
     has_result
 }
 
-/// Whether the value is an OpenAI Responses item other than a message.
+/// Whether the value is an item or a step that has no parts of its own.
 fn is_item(message: &PartialJson) -> bool {
-    !message.has("role")
+    !message.has("role") && message.kind() != MODEL_OUTPUT
 }
 
 fn is_text(part: &PartialJson) -> bool {

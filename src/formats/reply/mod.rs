@@ -16,10 +16,11 @@ use std::ops::Range;
 
 pub use self::assembly::{Assembled, Assembly};
 pub use self::attempts::Attempts;
-use self::draft::kind;
+use self::draft::{field, kind};
 pub use self::signal::Signal;
 use crate::Format;
 use crate::json::fields::literal;
+use crate::json::string;
 use crate::providers::is_preliminary;
 pub use crate::providers::rebuilding_chunks;
 
@@ -36,7 +37,7 @@ pub enum ReplyFormat {
 
 impl ReplyFormat {
     /// Persisted by index: append only, never reorder.
-    pub const ALL: [ReplyFormat; 8] = [
+    pub const ALL: [ReplyFormat; 9] = [
         ReplyFormat::Text,
         ReplyFormat::Json,
         ReplyFormat::Of(Format::OpenaiChat),
@@ -45,6 +46,7 @@ impl ReplyFormat {
         ReplyFormat::Of(Format::Gemini),
         ReplyFormat::Of(Format::Bedrock),
         ReplyFormat::Of(Format::AiSdk),
+        ReplyFormat::Of(Format::GeminiInteractions),
     ];
 
     /// The name that clients write in `format`.
@@ -119,11 +121,10 @@ impl ReplyFormat {
         for piece in ["id: ", reply, ":", itoa::Buffer::new().format(number), "\n"] {
             out.extend_from_slice(piece.as_bytes());
         }
-        if self.of_messages().is_some_and(|format| format.provider().stream.names_events) {
-            let name = kind(chunk.trim_ascii());
-            if !name.is_empty() {
-                write_line(out, "event: ", &name);
-            }
+        let name = self.of_messages().and_then(|format| format.provider().stream.event_name);
+        let name = name.and_then(|name| string(field(chunk.trim_ascii(), &[name])?));
+        if let Some(name) = name.filter(|name| !name.is_empty()) {
+            write_line(out, "event: ", &name);
         }
         write_line(out, "data: ", chunk);
         out.push(b'\n');

@@ -24,13 +24,14 @@ const USAGE_BYTES_MAX: usize = 4 << 10;
 const WRAPPERS_MAX: usize = 4;
 
 /// Where usage objects have these counts.
-const CACHE_READS: [&str; 6] = [
+const CACHE_READS: [&str; 7] = [
     "prompt_tokens_details.cached_tokens",
     "input_tokens_details.cached_tokens",
     "prompt_cache_hit_tokens",
     "cache_read_input_tokens",
     "cached_tokens",
     "cachedContentTokenCount",
+    "total_cached_tokens",
 ];
 const CACHE_WRITES: [&str; 2] =
     ["prompt_tokens_details.cache_write_tokens", "input_tokens_details.cache_write_tokens"];
@@ -210,17 +211,20 @@ impl Usage {
     pub(crate) fn counts(json: &str) -> Usage {
         let first = |paths: &[&str]| paths.iter().find_map(|path| count(json, path));
         let prompt = first(&["prompt_tokens"]);
-        let thoughts = first(&["thoughtsTokenCount"]);
+        let thoughts = first(&["thoughtsTokenCount", "total_thought_tokens"]);
+        let visible = first(&["candidatesTokenCount", "total_output_tokens"]);
+        let of_tools = first(&["toolUsePromptTokenCount", "total_tool_use_tokens"]);
         // Anthropic and Bedrock report cached tokens separately from the other input, under these names.
         let read = first(&["cache_read_input_tokens"]);
         let written = first(&["cache_creation_input_tokens", "cacheWriteInputTokens"]);
-        let input = first(&["input_tokens", "inputTokens.total", "request_tokens", "promptTokenCount"]);
+        let input = first(&["input_tokens", "inputTokens.total", "request_tokens"])
+            .or_else(|| first(&["promptTokenCount", "total_input_tokens"]));
         let output = first(&["output_tokens", "completion_tokens", "outputTokens.total", "response_tokens"]);
         // xAI and Google count reasoning only in the total.
         let rest = prompt.and_then(|prompt| first(&["total_tokens"])?.checked_sub(prompt));
         Usage {
-            input_tokens: prompt.or_else(|| sum([input, read, written, first(&["toolUsePromptTokenCount"])])),
-            output_tokens: output.max(rest).or_else(|| sum([first(&["candidatesTokenCount"]), thoughts])),
+            input_tokens: prompt.or_else(|| sum([input, read, written, of_tools])),
+            output_tokens: output.max(rest).or_else(|| sum([visible, thoughts])),
             cache_read_tokens: first(&CACHE_READS),
             cache_write_tokens: first(&CACHE_WRITES).or(written),
             reasoning_tokens: first(&REASONING).or(thoughts),

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::draft::{field, kind};
+use super::draft::{field, index, kind};
 use super::report::{NAME_BYTES_MAX, shortened};
 use crate::json::fields::content;
 use crate::json::{integer, items};
+use crate::stored::step::MODEL_OUTPUT;
 
 /// Sources and passages beyond this much JSON are left out.
 const BYTES_MAX: usize = 44 << 10;
@@ -51,7 +52,7 @@ impl Source {
             url: Some(url)
                 .filter(|url| url.len() <= URL_BYTES_MAX)
                 .and_then(|url| shortened(url, URL_BYTES_MAX)),
-            title: name(&[&["title"], &["document_title"], &["filename"]]),
+            title: name(&[&["title"], &["document_title"], &["filename"], &["file_name"]]),
             file_id: name(&[&["file_id"]]),
         };
         (source.url.is_some() || source.title.is_some() || source.file_id.is_some()).then_some(source)
@@ -126,11 +127,13 @@ impl Sources {
         self.add_annotations(message);
         let parts = field(message, &["content"]).or_else(|| field(message, &["parts"])).unwrap_or_default();
         self.pass_text(parts);
+        let is_step = kind(message) == MODEL_OUTPUT;
         for part in items(parts).filter(|part| field(part, &["thought"]) != Some("true")) {
             match &*kind(part) {
                 "source-url" | "source-document" => {
                     Source::read(part).iter().for_each(|it| self.cite(it, None))
                 }
+                "text" if is_step => self.add_text_of_step(part),
                 "" | "text" | "output_text" => {
                     self.add_text(field(part, &["citationsContent"]).unwrap_or(part))
                 }
@@ -149,6 +152,20 @@ impl Sources {
         for source in items(field(part, &["citations"]).unwrap_or_default()).filter_map(Source::read) {
             self.cite(&source, Some(passage));
         }
+    }
+
+    /// Adds a text of Gemini's Interactions API, whose annotations count bytes.
+    fn add_text_of_step(&mut self, part: &str) {
+        let json = field(part, &["text"]).unwrap_or_default();
+        let text = content(json).unwrap_or_default();
+        for annotation in items(field(part, &["annotations"]).unwrap_or_default()) {
+            let Some(source) = Source::read(annotation).filter(|_| self.bytes < BYTES_MAX) else { continue };
+            let code_points =
+                |name| text[..text.floor_char_boundary(index(annotation, name))].chars().count() as u32;
+            let passage = Passage { start: code_points("start_index"), end: code_points("end_index") };
+            self.cite(&source, (passage.end > 0).then(|| passage.after(self.text_len)));
+        }
+        self.pass_text(json);
     }
 
     /// Adds OpenAI's annotations, whose offsets count from the beginning of the annotated text.

@@ -379,7 +379,8 @@ impl<'a> Arranger<'a> {
     ) {
         let format = self.target.format;
         let is_system = message.speaker == Speaker::System;
-        let may_be_directive = matches!(format, Format::Anthropic | Format::Bedrock);
+        let may_be_directive =
+            matches!(format, Format::Anthropic | Format::Bedrock | Format::GeminiInteractions);
         let is_prompt = (message.summary || self.done.turns.is_empty()) && !message.loads_tools;
         if is_system
             && is_prompt

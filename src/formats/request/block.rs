@@ -19,7 +19,7 @@ pub(crate) struct MessagePart<'a> {
     /// Whether `raw` is copied into the request. Never set for a plain text, which each format writes in its
     /// own way.
     pub(crate) is_native: bool,
-    /// Whether it is a top-level item of OpenAI Responses, instead of a part inside a message.
+    /// Whether it is a top-level item or step, instead of a part inside a message.
     pub(crate) is_item: bool,
     /// Whether it is a text that continues the one before it, so that nothing may be put between them.
     pub(crate) continues: bool,

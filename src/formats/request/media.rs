@@ -10,6 +10,7 @@ use crate::Format;
 use crate::files::base64::Base64;
 use crate::files::media_type::{extension_of_type, is_text_type};
 use crate::json::fields::{inner, literal};
+use crate::providers::gemini_interactions;
 
 /// What Gemini reads besides text, audio, video and the common images, according to Google's guides.
 const MORE_OF_GEMINI: [&str; 9] = [
@@ -148,6 +149,7 @@ impl Media<'_> {
             _ if matches!(self.body, Body::Text(_) | Body::Stored) => false,
             // Reject nothing for the AI SDK, which may call any provider.
             (Format::AiSdk, _) => false,
+            (Format::GeminiInteractions, _) => gemini_interactions::media::rejects(self),
             (Format::Gemini, _) if self.mime.is_empty() => is_inline,
             (Format::Gemini, Kind::Audio | Kind::Video) => false,
             (Format::Gemini, _) => {
@@ -175,6 +177,7 @@ impl Media<'_> {
         let extension = self.extension().unwrap_or_default();
         match (format, self.kind) {
             (Format::Gemini | Format::AiSdk, _) => true,
+            (Format::GeminiInteractions, _) => !(is_inline && self.is_text()),
             (Format::Bedrock, Kind::Image) => self.is_common_image(),
             (Format::Bedrock, Kind::Document) => !matches!(extension, "" | "pptx" | "json"),
             (Format::Bedrock, Kind::Audio | Kind::Video) => !extension.is_empty(),
@@ -195,7 +198,7 @@ fn can_open(format: Format, url: &str) -> bool {
     let is_googles = url.starts_with("gs:") || url.starts_with("https://generativelanguage.googleapis.com/");
     match format {
         Format::Bedrock => url.starts_with("s3:"),
-        _ if is_googles => format == Format::Gemini,
+        _ if is_googles => format.is_googles(),
         _ => url.starts_with("http:") || url.starts_with("https:"),
     }
 }

@@ -7,6 +7,7 @@ pub mod original;
 pub mod redacted;
 pub(crate) mod required;
 pub(crate) mod shape;
+pub(crate) mod step;
 pub mod timed;
 
 use std::borrow::Cow;
@@ -24,12 +25,21 @@ pub enum SentAs {
     BareContent,
     BareParts,
     Item,
+    Step,
+    StepContent,
     Beside,
 }
 
 impl SentAs {
-    const ALL: [SentAs; 5] =
-        [SentAs::Content, SentAs::BareContent, SentAs::BareParts, SentAs::Item, SentAs::Beside];
+    const ALL: [SentAs; 7] = [
+        SentAs::Content,
+        SentAs::BareContent,
+        SentAs::BareParts,
+        SentAs::Item,
+        SentAs::Step,
+        SentAs::StepContent,
+        SentAs::Beside,
+    ];
 
     /// The name in the stored form.
     pub fn name(self) -> &'static str {
@@ -38,12 +48,19 @@ impl SentAs {
             SentAs::BareContent => "bare_content",
             SentAs::BareParts => "bare_parts",
             SentAs::Item => "item",
+            SentAs::Step => "step",
+            SentAs::StepContent => "step_content",
             SentAs::Beside => "beside",
         }
     }
 
     pub fn parse(name: &str) -> Option<SentAs> {
         SentAs::ALL.into_iter().find(|sent_as| sent_as.name() == name)
+    }
+
+    /// Whether the message was a step of Gemini's Interactions API.
+    pub fn is_step(self) -> bool {
+        matches!(self, SentAs::Step | SentAs::StepContent)
     }
 
     /// Whether the parts were sent without a `type`.

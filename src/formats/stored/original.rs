@@ -4,7 +4,7 @@ use crate::Format;
 use crate::json::fields_of;
 use crate::stored::bare::{as_sent, without_type};
 use crate::stored::shape::{Shape, is_item_alone};
-use crate::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, is_call, text_alone};
+use crate::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, is_call, step, text_alone};
 
 /// The message in the shape of `format`, as JSON. If it was sent in that shape, the result is what was sent,
 /// with the same bytes every time. `None` if it does not have that shape, so that it must be translated.
@@ -39,6 +39,7 @@ impl<'a> Original<'a> {
         let is_hidden = |json: &&str| !is_ui && fields_of(json).next().is_some();
         Some(Original {
             message: match stored.parts.as_slice() {
+                _ if stored.sent_as.is_some_and(SentAs::is_step) => step::original(&stored),
                 [item] if is_item_alone(&stored) => as_sent(item).into_owned(),
                 _ => message(&stored, format, is_ui, body.len()),
             },

@@ -61,6 +61,10 @@ pub(crate) fn is_complete(format: Format, kind: &str, part: &Object<'_>) -> bool
             "fileData" => has_within(kind, &["fileUri"]),
             _ => true,
         },
+        Format::GeminiInteractions => match kind {
+            "image" | "document" | "video" | "audio" => is_text("data") || is_text("uri"),
+            _ => true,
+        },
         Format::Bedrock => match kind {
             "image" | "document" | "video" | "audio" => has_within(kind, &["source"]),
             "toolUse" | "toolResult" | "reasoningContent" | "cachePoint" | "guardContent" => is_object(kind),

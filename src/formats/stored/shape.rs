@@ -23,14 +23,15 @@ const CHAT: Formats = Formats::of(Format::OpenaiChat);
 const RESPONSES: Formats = Formats::of(Format::OpenaiResponses);
 const ANTHROPIC: Formats = Formats::of(Format::Anthropic);
 const GEMINI: Formats = Formats::of(Format::Gemini);
+const INTERACTIONS: Formats = Formats::of(Format::GeminiInteractions);
 const BEDROCK: Formats = Formats::of(Format::Bedrock);
 /// The AI SDK's `ModelMessage`, which requests have.
 const MODEL: Formats = Formats::of(Format::AiSdk);
 /// The AI SDK's `UIMessage`, which applications store.
 const UI: Formats = Formats(1 << Format::ALL.len());
-const ALL: Formats = Formats(u8::MAX >> 1);
-/// The formats whose parts have a `type`.
-const TYPED: Formats = Formats(ALL.0 & !GEMINI.0 & !BEDROCK.0);
+const ALL: Formats = Formats(u8::MAX);
+/// The formats whose messages have a role, and whose parts have a `type`.
+const TYPED: Formats = Formats(ALL.0 & !GEMINI.0 & !INTERACTIONS.0 & !BEDROCK.0);
 
 impl Formats {
     pub(crate) const fn of(format: Format) -> Formats {
@@ -244,7 +245,7 @@ impl Shape {
     pub(crate) fn of(stored: &Stored<'_>) -> Shape {
         let mut shape =
             Shape { formats: of_layout(stored), has_unknown_part: false, has_unknown_field: false };
-        if is_item_alone(stored) {
+        if is_item_alone(stored) || shape.formats == INTERACTIONS {
             return shape;
         }
         let mut narrow =
@@ -291,6 +292,7 @@ fn of_layout(stored: &Stored<'_>) -> Formats {
         _ if is_item_alone(stored) => RESPONSES,
         Some(SentAs::BareParts) => GEMINI,
         Some(SentAs::BareContent) => BEDROCK,
+        Some(SentAs::Step | SentAs::StepContent) => INTERACTIONS,
         Some(SentAs::Beside)
             if stored.role == "system" && !stored.parts.iter().any(|it| kind(it) == LOADED_TOOLS) =>
         {
@@ -299,7 +301,7 @@ fn of_layout(stored: &Stored<'_>) -> Formats {
         Some(SentAs::Beside) => CHAT,
         None if has_own_id => UI,
         Some(_) if has_own_id => NONE,
-        None if stored.parts.is_empty() => Formats(ALL.0 & !UI.0),
+        None if stored.parts.is_empty() => Formats(ALL.0 & !INTERACTIONS.0 & !UI.0),
         // Both formats with the role `tool` need more than a text: a `tool_call_id`, or result parts.
         _ if stored.role == "tool" && stored.extra_field("tool_call_id").is_some() => CHAT,
         _ if stored.role == "tool" && is_text_and_calls(&stored.parts) => NONE,
@@ -340,13 +342,19 @@ pub(crate) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
         Some(SentAs::Item) => return (format != Format::OpenaiResponses).then(|| "type".to_owned()),
         Some(_) => return (!of_layout(stored).has(format)).then(|| "parts[0]".to_owned()),
     }
-    let is_foreign = |part: &&str| {
-        let kind = kind(part);
-        // Servers that imitate an API adopt these from other formats.
-        let is_shared = matches!(&*kind, "text" | "thinking" | "reasoning" | "refusal" | "input_audio");
-        let formats = of_type(&kind, &Object::read(part).unwrap_or_default());
-        !is_shared && formats.is_some_and(|formats| !formats.admits(format))
-    };
     let field = if stored.sent_as.is_some() { "content" } else { "parts" };
-    stored.parts.iter().position(is_foreign).map(|index| format!("{field}[{index}]"))
+    stored
+        .parts
+        .iter()
+        .position(|part| is_foreign_part(part, format))
+        .map(|index| format!("{field}[{index}]"))
+}
+
+/// Whether a part clearly belongs to another format than this one.
+pub(crate) fn is_foreign_part(part: &str, format: Format) -> bool {
+    let kind = kind(part);
+    // Servers that imitate an API adopt these from other formats.
+    let is_shared = matches!(&*kind, "text" | "thinking" | "reasoning" | "refusal" | "input_audio");
+    let formats = of_type(&kind, &Object::read(part).unwrap_or_default());
+    !is_shared && formats.is_some_and(|formats| !formats.admits(format))
 }

@@ -42,7 +42,10 @@ impl BilledInput {
         let window = field(metadata, &["window"]).unwrap_or_default();
         let tokens = count(window, "billed_tokens").or_else(|| {
             let usage = usage(metadata, extra_fields)?;
-            Usage::counts(usage).input_tokens.filter(|_| !is_sum(usage) && is_one_step(parts))
+            // Google reports the first request's input separately if it has continued a response.
+            count(of_provider(usage), "initial_input_tokens").or_else(|| {
+                Usage::counts(usage).input_tokens.filter(|_| !is_sum(usage) && is_one_step(parts))
+            })
         });
         let input_tokens = tokens.filter(|tokens| (1..=INPUT_TOKENS_MAX).contains(tokens))? as u32;
         let receipt = receipt::in_metadata(metadata).filter(|receipt| receipt.window != Receipt::FOREIGN);
@@ -65,18 +68,25 @@ pub(crate) fn usage<'a>(
     field(metadata, &[REPORT, "usage"]).or_else(|| field(metadata, &["usage"])).or_else(own)
 }
 
+/// The provider's own object in the usage of a report. Any other usage is returned as it is.
+fn of_provider(usage: &str) -> &str {
+    field(usage, &["provider"]).filter(|own| own.starts_with('{')).unwrap_or(usage)
+}
+
 /// Whether a usage says that the model read its input more than once.
 fn is_sum(usage: &str) -> bool {
-    let usage = field(usage, &["provider"]).filter(|own| own.starts_with('{')).unwrap_or(usage);
+    let usage = of_provider(usage);
     let exceeds = |path, most| count(usage, path).is_some_and(|count| count > most);
     let tools = [
         "server_tool_use.web_search_requests",
         "server_tool_use.web_fetch_requests",
         "toolUsePromptTokenCount",
+        "total_tool_use_tokens",
         "num_server_side_tools_used",
     ];
     exceeds("requests", 1)
         || tools.into_iter().any(|path| exceeds(path, 0))
+        || items(field(usage, &["grounding_tool_count"]).unwrap_or_default()).next().is_some()
         || items(field(usage, &["iterations"]).unwrap_or_default()).nth(1).is_some()
 }
 

@@ -157,6 +157,10 @@ impl Estimator {
                 Block::Thought(_) if matches!(framing.family, Family::Gemini { .. }) => {
                     let summary = if framing.bills_words { None } else { field(&part.raw, &["text"]) };
                     tally.other += summary.map_or(0, |text| self.literal(text));
+                    // In the Interactions API, a thought has the signature that a call otherwise has.
+                    if field(&part.raw, &["signature"]).is_some() {
+                        *tally.reasoning.get_or_insert(0) += self.part(part);
+                    }
                 }
                 Block::Thought(_) => *tally.reasoning.get_or_insert(0) += self.part(part),
                 _ => *visible_tokens.get_or_insert(0) += self.part(part),

@@ -7,6 +7,9 @@ use serde_json::{Map, Value};
 
 use super::models::Model;
 use super::{encrypted, media};
+use crate::reduce::IMAGE_SIGNATURE_BYTES_MIN;
+use crate::stored::bare::SENT_TYPE;
+use crate::stored::step::built_in;
 
 /// Fields that hold the text of a text or reasoning part. A model does not see the other fields of such a
 /// part.
@@ -90,7 +93,18 @@ impl<'a> Visible<'a> {
             return Visible { is_citable, ..Visible::tokens(tokens) };
         }
         // Google does not bill the signatures of the tools that it ran itself.
-        if GOOGLE_TOOL_KEYS.iter().any(|key| part.get(*key).is_some_and(Value::is_object)) {
+        let sent_type = part.get(SENT_TYPE).and_then(Value::as_str).unwrap_or(kind);
+        let is_built_in = built_in(sent_type).is_some() && part.contains_key("signature");
+        // The signature of a thought that led to an image contains that image, which its own step counts.
+        let has_image = kind == "thought"
+            && part
+                .get("signature")
+                .and_then(Value::as_str)
+                .is_some_and(|it| it.len() >= IMAGE_SIGNATURE_BYTES_MIN);
+        if is_built_in
+            || has_image
+            || GOOGLE_TOOL_KEYS.iter().any(|key| part.get(*key).is_some_and(Value::is_object))
+        {
             part.retain(|key, _| !encrypted::is_encrypted(key));
         }
         let encrypted =

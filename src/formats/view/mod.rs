@@ -38,7 +38,7 @@ const TEXT: Fields = "type sent_type text refusal state
     annotations.type annotations.url annotations.title annotations.filename annotations.start_index
     annotations.end_index";
 
-const FILE: Fields = "type url data filename title name mediaType mimeType detail image
+const FILE: Fields = "type url uri data filename title name mediaType mimeType detail image
     file_id file_url file_data image_url image_url.url image_url.detail document_url audio_url.url video_url.url
     file.file_id file.file_data file.filename input_audio.data input_audio.format data.type data.url data.data
     source.type source.media_type source.data source.url source.file_id source.content.type source.content.text

@@ -10,7 +10,7 @@ use super::{ROOT, address, client, socket, token};
 use crate::harness::fresh;
 
 /// A reply in each format, and the widest marker that the views `text` and `messages` see of its chunks.
-fn replies() -> [(&'static str, [&'static str; 2], Value); 7] {
+fn replies() -> [(&'static str, [&'static str; 2], Value); 8] {
     let text = "§text";
     let more = "§messages";
     let all = "§all";
@@ -68,6 +68,20 @@ fn replies() -> [(&'static str, [&'static str; 2], Value); 7] {
                 parts(json!([{"text": more, "thought": true}, {"text": text}])),
                 parts(json!([{"functionCall": {"name": more, "args": {"q": more}}}])),
                 {"promptFeedback": {"blockReasonMessage": all}},
+            ]),
+        ),
+        (
+            "gemini-interactions",
+            only_text,
+            json!([
+                {"event_type": "interaction.created", "interaction": {"model": all}},
+                {"event_type": "step.start", "index": 0, "step": {"type": "thought", "summary": [{"type": "text", "text": more}]}},
+                {"event_type": "step.delta", "index": 0, "delta": {"type": "thought_summary", "content": {"type": "text", "text": more}}},
+                {"event_type": "step.delta", "index": 0, "delta": {"type": "thought_signature", "signature": more}},
+                {"event_type": "step.delta", "index": 1, "delta": {"type": "text", "text": text}},
+                {"event_type": "step.start", "index": 2, "step": {"type": "function_call", "id": more, "name": more}},
+                {"event_type": "step.delta", "index": 2, "delta": {"type": "arguments_delta", "arguments": arguments}},
+                {"event_type": "error", "error": {"message": all}},
             ]),
         ),
         (

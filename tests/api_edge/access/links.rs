@@ -177,6 +177,7 @@ async fn a_link_in_a_history_stands_for_its_file_in_every_format() {
         ("openai-responses", "content", json!({"type": "input_image", "image_url": url})),
         ("anthropic", "content", json!({"type": "image", "source": source})),
         ("gemini", "parts", json!({"inlineData": {"mimeType": "image/png", "data": data}})),
+        ("gemini-interactions", "content", json!({"type": "image", "mime_type": "image/png", "data": data})),
         ("bedrock", "content", json!({"image": {"format": "png", "source": {"bytes": data}}})),
         ("ai-sdk", "parts", json!({"type": "file", "mediaType": "image/png", "url": url})),
     ] {
@@ -184,6 +185,8 @@ async fn a_link_in_a_history_stands_for_its_file_in_every_format() {
         let mut message = json!({"role": "user", field: [part]});
         if format == "ai-sdk" {
             message["id"] = json!("m");
+        } else if format == "gemini-interactions" {
+            message = json!({"type": "user_input", field: [part]});
         }
         let append = |event: &Value| json!({"create": {}, "format": format, "event": event});
         let read =

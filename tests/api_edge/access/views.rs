@@ -17,7 +17,7 @@ use crate::streams::Events;
 pub(super) const VIEWS: [&str; 3] = ["text", "messages", "all"];
 
 /// Messages of each format.
-fn messages() -> [(&'static str, Value); 6] {
+fn messages() -> [(&'static str, Value); 7] {
     let text = "§text";
     let more = "§messages";
     let all = "§all";
@@ -68,6 +68,18 @@ fn messages() -> [(&'static str, Value); 6] {
                     {"text": text, "thoughtSignature": more},
                     {"functionCall": {"name": more, "args": input}}]},
                 {"role": "user", "parts": [{"functionResponse": {"name": more, "response": input}}]},
+            ]),
+        ),
+        (
+            "gemini-interactions",
+            json!([
+                {"type": "system_input", "content": [{"type": "text", "text": all}]},
+                {"type": "thought", "signature": more, "summary": [{"type": "text", "text": more}]},
+                {"type": "code_execution_call", "id": more, "arguments": {"code": more}, "signature": more},
+                {"type": "code_execution_result", "call_id": more, "result": more},
+                {"type": "model_output", "content": [{"type": "text", "text": text}], "error": {"message": all}},
+                {"type": "function_call", "id": more, "name": more, "arguments": input},
+                {"type": "function_result", "call_id": more, "result": [{"type": "text", "text": more}]},
             ]),
         ),
         (

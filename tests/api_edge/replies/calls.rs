@@ -167,6 +167,7 @@ async fn the_instructions_come_before_the_summary_in_every_format() {
         ("openai-responses", "/instructions", json!(BRIEF)),
         ("anthropic", "/system/0/text", json!(BRIEF)),
         ("gemini", "/systemInstruction/parts", json!([{"text": BRIEF}, {"text": "Stored."}])),
+        ("gemini-interactions", "/system_instruction", json!("Be brief.\n\nStored.")),
         ("bedrock", "/system/0", json!({"text": BRIEF})),
         ("ai-sdk", "/system", json!("Be brief.\n\nStored.")),
     ] {

@@ -24,6 +24,7 @@ pub(crate) enum Format {
     OpenaiResponses,
     Anthropic,
     Gemini,
+    GeminiInteractions,
     Bedrock,
     AiSdk,
 }
@@ -165,7 +166,10 @@ pub(crate) struct Message {
     metadata: Option<Map<String, Value>>,
     /// The shape in which the content was appended, if the other fields leave that ambiguous. Keep it when
     /// you copy the message.
-    #[schema(nullable = false, pattern = "^(content|bare_content|bare_parts|item|beside)$")]
+    #[schema(
+        nullable = false,
+        pattern = "^(content|bare_content|bare_parts|item|step|step_content|beside)$"
+    )]
     sent_as: Option<String>,
     /// The `format` that the append named, unless the shape of the message shows it.
     #[schema(nullable = false)]

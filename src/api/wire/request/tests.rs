@@ -111,7 +111,7 @@ fn a_format_may_be_named() {
     let rejection = "events[0].tool_calls belongs to another format than anthropic";
     assert_eq!(with(json!("anthropic"), &message), Err(rejection.into()));
     for wrong in [json!("openai"), json!(1), json!([])] {
-        let names = "openai-chat, openai-responses, anthropic, gemini, bedrock, ai-sdk";
+        let names = "openai-chat, openai-responses, anthropic, gemini, gemini-interactions, bedrock, ai-sdk";
         assert_eq!(with(wrong, &message), Err(format!("format must be one of {names}")));
     }
     let compact = json!({"replacement": [message], "format": "gemini"}).to_string();

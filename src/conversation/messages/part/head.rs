@@ -58,6 +58,7 @@ impl<'a> PartHead<'a> {
         match &*self.kind {
             "tool_call" | "tool_use" | "tool-call" | "function_call" => Role::Call,
             "tool_result" | "tool-result" | "function_call_output" => Role::Result,
+            "function_result" if self.name.has("call_id") => Role::Result,
             // An entry of `tool_calls`. Without the wrapped object, the part is not a call, although it has
             // the same `type`.
             "function" | "custom" if self.wrapped.is_some() => Role::Call,
@@ -143,6 +144,10 @@ impl<'a> PartHead<'a> {
 }
 
 impl<'a> Name<'a> {
+    fn has(&self, key: &str) -> bool {
+        ID_KEYS.iter().zip(&self.ids).any(|(known, id)| *known == key && id.is_some())
+    }
+
     /// Stores the field's value if the field names the call or its tool. Returns whether it did.
     fn take<A: MapAccess<'a>>(&mut self, key: &str, map: &mut A) -> Result<bool, A::Error> {
         if let Some(at) = ID_KEYS.iter().position(|known| *known == key) {

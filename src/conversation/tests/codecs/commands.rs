@@ -372,6 +372,25 @@ fn only_the_new_commands_need_the_new_protocol() {
     }
 }
 
+#[test]
+fn messages_and_replies_of_gemini_interactions_need_the_new_protocol() {
+    let reply = ReplyId::parse("r").unwrap();
+    for (end, protocol) in [
+        (r#","sent_as":"step""#, PROTOCOL_21),
+        (r#","created_at":1,"sent_as":"step_content""#, PROTOCOL_21),
+        (r#","sent_format":"gemini-interactions""#, PROTOCOL_21),
+        (r#","sent_format":"gemini","sent_as":"bare_parts""#, OLDEST_PROTOCOL),
+        (r#","note":",\"sent_as\":\"step""#, OLDEST_PROTOCOL),
+    ] {
+        let body = format!(r#""role":"user","parts":[],"metadata":{{}}{end}"#).into();
+        let messages = vec![text(5), crate::NewMessage { body, ..text(5) }];
+        assert_eq!(Action::Write(Write { messages, ..written() }).required_protocol(), protocol, "{end}");
+    }
+    let Action::BeginReply(mut begin) = crate::tests::queue::beginning(&reply, None) else { unreachable!() };
+    begin.format = crate::GEMINI_INTERACTIONS.to_owned();
+    assert_eq!(Action::BeginReply(begin).required_protocol(), PROTOCOL_21);
+}
+
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()

@@ -9,7 +9,7 @@ use super::{Format, original, read_back, stored, value};
 
 /// Templates for messages of each format. `~` stands for any JSON and `'` for the text of a string. What is
 /// between two `@` is repeated once or several times.
-const MESSAGES: [(Format, &str); 21] = [
+const MESSAGES: [(Format, &str); 27] = [
     (Format::OpenaiChat, r#"{"role":"user","content":"'","name":"'"}"#),
     (Format::OpenaiChat, r#"{"content":[@{"type":"text","text":"'"}@],"role":"developer"}"#),
     (
@@ -56,6 +56,15 @@ const MESSAGES: [(Format, &str); 21] = [
         Format::Gemini,
         r#"{"role":"user","parts":[@{"text":"'","thought":~}@,{ "inline_data" : {"data":"'"} }]}"#,
     ),
+    (Format::GeminiInteractions, r#"{"content":[@{"type":"image","uri":~}@],"type":"user_input"}"#),
+    (
+        Format::GeminiInteractions,
+        r#"{"type":"model_output","content":[@{"type":"text","text":"'"}@],"error":~}"#,
+    ),
+    (Format::GeminiInteractions, r#"{"type":"system_input","content":null,"added_tools":~}"#),
+    (Format::GeminiInteractions, r#"{"type":"function_call","id":"'","name":"'","arguments":~}"#),
+    (Format::GeminiInteractions, r#"{"type":"mcp_server_tool_result","call_id":"'","result":~}"#),
+    (Format::GeminiInteractions, r#"{"content":~,"type":"something_new"}"#),
     (Format::Bedrock, r#"{"role":"assistant","content":[@{"toolUse":{"toolUseId":"'","input":~}}@]}"#),
     (
         Format::AiSdk,

@@ -14,7 +14,7 @@ use crate::reply::draft::{PartialJson, field, is_full, kind};
 use crate::reply::report::{Finish, Report};
 
 pub(super) const STREAM: Stream =
-    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
+    Stream { cue, text_delta, assemble, event_name: None, ends_with_done: true };
 
 /// Chunks that become parts unchanged. So do those of the types `data-*`.
 pub(super) const WHOLE_PARTS: [&str; 6] =

@@ -11,7 +11,7 @@ use crate::reply::draft::{PartialJson, field, given, index, is_full, kind};
 use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
-    Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
+    Stream { cue, text_delta, assemble, event_name: Some("type"), ends_with_done: false };
 
 fn cue(chunk: &str) -> Cue<'_> {
     let (effect, progress) = match &*kind(chunk) {

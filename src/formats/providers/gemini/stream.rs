@@ -16,7 +16,7 @@ use crate::reply::report::{Failure, Finish, Report, Usage, count};
 use crate::reply::sources::{Passage, Source, Sources};
 
 pub(super) const STREAM: Stream =
-    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
+    Stream { cue, text_delta, assemble, event_name: None, ends_with_done: false };
 
 /// Maximum number of steps in the path of a streamed argument.
 const PATH_MAX: usize = 64;

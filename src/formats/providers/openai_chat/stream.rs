@@ -17,7 +17,7 @@ use crate::reply::report::{Finish, Report, Usage, count};
 use crate::reply::sources::Source;
 
 pub(super) const STREAM: Stream =
-    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
+    Stream { cue, text_delta, assemble, event_name: None, ends_with_done: true };
 
 /// Objects that are nested deeper are replaced, not merged.
 const DEPTH_MAX: usize = 4;

@@ -18,7 +18,7 @@ use crate::reply::draft::{PartialJson, field, index, is_full, kind};
 use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
-    Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
+    Stream { cue, text_delta, assemble, event_name: Some("type"), ends_with_done: false };
 
 /// How many items with the same index are searched for the one that an event is about.
 const SAME_INDEX_MAX: usize = 64;

@@ -29,6 +29,10 @@ pub(super) fn token_limit(format: Format, chunks: &[&str]) -> Vec<Value> {
             json!({"type": "message_stop"}),
         ],
         Format::Gemini => vec![json!({"candidates": [{"finishReason": "MAX_TOKENS"}]})],
+        Format::GeminiInteractions => vec![
+            json!({"event_type": "step.stop", "index": last["index"]}),
+            json!({"event_type": "interaction.completed", "interaction": {"status": "incomplete"}}),
+        ],
         Format::Bedrock => {
             let block = last.as_object().and_then(|event| event.values().next());
             vec![
@@ -111,6 +115,13 @@ fn a_last_call_that_the_provider_cut_is_left_out_even_if_its_json_is_valid() {
                 Format::Gemini,
                 vec![
                     json!({"candidates": [{"content": {"parts": [{"functionCall": {"name": "drop", "args": input}}]}}]}),
+                ],
+            ),
+            (
+                Format::GeminiInteractions,
+                vec![
+                    json!({"event_type": "step.start", "step": {"type": "function_call", "id": "a", "name": "drop", "arguments": {}}}),
+                    json!({"event_type": "step.delta", "delta": {"type": "arguments_delta", "arguments": arguments}}),
                 ],
             ),
             (

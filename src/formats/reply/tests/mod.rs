@@ -262,6 +262,9 @@ fn chunks_are_framed_as_their_provider_does() {
     assert_eq!(framed("anthropic", chunk, None), format!("id: r:0\nevent: a b\n{data}"));
     assert_eq!(framed("gemini", chunk, Some("stopped")), format!("id: r:0\n{data}"));
     assert_eq!(framed("openai-chat", chunk, Some("stopped")), format!("id: r:0\n{data}data: [DONE]\n\n"));
+    let step = r#"{"event_type":"step.stop"}"#;
+    let named = format!("id: r:0\nevent: step.stop\ndata: {step}\n\ndata: [DONE]\n\n");
+    assert_eq!(framed("gemini-interactions", step, None), named);
     let abort = "data: {\"type\":\"abort\",\"reason\":\"stopped\"}\n\n";
     assert_eq!(framed("ai-sdk", chunk, Some("stopped")), format!("id: r:0\n{data}{abort}data: [DONE]\n\n"));
     assert_eq!(

@@ -84,7 +84,8 @@ impl<'a> Reader<'a> {
             // messages.
             None if self.target.is_fallback && speaker == Speaker::System => Change::ForeignField,
             None if source.sent_format == Some(format) => return true,
-            None if source.sent_format.is_none() => Change::UnnamedField,
+            None if source.is_step() && format == Format::GeminiInteractions => return true,
+            None if source.sent_format.is_none() && !source.is_step() => Change::UnnamedField,
             _ => Change::ForeignField,
         };
         if !is_empty(field.value) {

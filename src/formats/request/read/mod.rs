@@ -166,6 +166,10 @@ impl<'a> Reader<'a> {
             self.extra_fields(&mut message, &mut content);
         }
         message.listed = self.source.sent_as == Some(SentAs::Content);
+        if self.target.format == Format::GeminiInteractions {
+            // Only a `system_input` step shows that the model accepts instructions among the messages.
+            self.source.is_directive = self.source.is_step();
+        }
         message.is_directive = self.source.is_directive && message.speaker == Speaker::System;
         message.loads_tools = self.source.loads_tools && message.speaker == Speaker::System;
         Ok((message, content))
@@ -246,7 +250,7 @@ impl<'a> Reader<'a> {
             return pieces;
         }
         let mut part = mem::take(&mut self.part);
-        let mut prose = Prose::new(self.source.format() == Some(Format::Gemini));
+        let mut prose = Prose::new(self.source.format().is_some_and(Format::is_googles));
         while walk.has_item() {
             let start = walk.next_start();
             let first = pieces.len();
@@ -321,8 +325,13 @@ impl<'a> Source<'a> {
             Some(SentAs::BareParts) => Some(Format::Gemini),
             Some(SentAs::BareContent) => Some(Format::Bedrock),
             Some(SentAs::Item) => Some(Format::OpenaiResponses),
+            Some(SentAs::Step | SentAs::StepContent) => Some(Format::GeminiInteractions),
             _ => None,
         })
+    }
+
+    fn is_step(&self) -> bool {
+        self.sent_as.is_some_and(SentAs::is_step)
     }
 
     fn shape(&mut self) -> Option<Shape> {

@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
     pub(super) fn part(&mut self, raw: &'a str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
         let seq = self.source.seq;
         let kind = part.text(&["type"]).unwrap_or_default();
-        let is_item = self.source.sent_as == Some(SentAs::Item) && kind != "text"
+        let is_item = matches!(self.source.sent_as, Some(SentAs::Item | SentAs::Step)) && kind != "text"
             || self.source.sent_as.is_none() && shape::is_item(&kind);
         if !is_item && self.interface_part(raw, kind.clone(), part, out) {
             return;
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
         match block {
             _ if is_native => {}
             Block::Served(_) => return self.notes.add(seq, Change::ForeignTool),
-            Block::Permission { .. } | Block::Permitted { .. } => {
+            Block::Permission { .. } | Block::Permitted { .. } | Block::Opaque => {
                 return self.notes.about(seq, Change::ForeignPart, kind);
             }
             _ => self.note_unread(part),

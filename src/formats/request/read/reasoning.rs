@@ -36,6 +36,11 @@ impl<'a> Reader<'a> {
         let mut is_on_bedrock = self.target.format == Format::Bedrock;
         let is_signed = match self.target.format {
             Format::OpenaiChat | Format::Gemini => return Ok(Thought::Free),
+            Format::GeminiInteractions => {
+                let is_signed =
+                    kind == "thought" && part.literal(&["signature"]).is_some_and(|it| !is_blank(it));
+                return if is_signed { Ok(Thought::Free) } else { Err(Change::UnsignedReasoning) };
+            }
             Format::OpenaiResponses => return Ok(item_thought(part)),
             Format::AiSdk => {
                 let options = part.any(&["providerOptions", "providerMetadata"]);

@@ -30,6 +30,11 @@ impl<'a> Reader<'a> {
         is_native: bool,
         is_item: bool,
     ) -> Option<Block<'a>> {
+        if self.source.sent_as == Some(SentAs::Step)
+            && let Some(block) = self.step(sent_type.as_deref().unwrap_or(kind), part)
+        {
+            return Some(block);
+        }
         let is_servers = || part.is("execution", r#""server""#);
         Some(match kind {
             "tool-approval-request" => {
@@ -74,6 +79,9 @@ impl<'a> Reader<'a> {
             "tool_result" | "tool-result" | "toolResult" | "functionResponse" | "function_response" => {
                 self.result(kind, part, is_native)
             }
+            "function_result" if part.has("call_id") || self.source.is_step() => {
+                self.result(kind, part, is_native)
+            }
             "mcp_approval_response" => self.result(kind, part, is_native),
             _ if kind.ends_with("_call_output")
                 || is_item && kind.ends_with("_output") && part.has("call_id") =>
@@ -85,7 +93,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn served_call(&mut self, id: Option<Cow<'a, str>>) -> Block<'a> {
+    pub(crate) fn served_call(&mut self, id: Option<Cow<'a, str>>) -> Block<'a> {
         self.notes.dependencies.forbids_reuse |= id.is_some();
         self.served.extend(id.clone());
         Block::Served(id.map_or(Served::Whole, Served::Call))
@@ -116,7 +124,7 @@ impl<'a> Reader<'a> {
     /// place for it.
     pub(crate) fn signature(&self, call: &Object<'a>) -> Option<&'a str> {
         let has_place = match self.target.format {
-            Format::Gemini | Format::AiSdk => true,
+            Format::Gemini | Format::GeminiInteractions | Format::AiSdk => true,
             Format::OpenaiChat => self.target.model.rules.tools == Tools::Signed,
             _ => false,
         };

@@ -57,7 +57,7 @@ pub(super) fn drop_claims<'a>(
             has_id(&message.fields) || pieces.iter().any(|piece| piece.is_item && has_id(&piece.raw))
         }
         Format::AiSdk => drop_options(pieces),
-        Format::Gemini => drop_signatures(pieces),
+        Format::Gemini | Format::GeminiInteractions => drop_signatures(pieces),
         _ => {
             let has_calls = pieces.iter().any(|piece| matches!(piece.block, Block::Call(_)));
             let is_signed = |name: &str| matches!(name, "reasoning_details" | "thinking_blocks");

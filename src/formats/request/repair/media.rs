@@ -186,7 +186,7 @@ fn is_accepted(media: &mut Media<'_>, is_native: bool, speaker: Speaker, format:
     let may_have_media = match speaker {
         Speaker::User => true,
         Speaker::Tool => format != Format::Bedrock || media.kind != Kind::Audio,
-        Speaker::Assistant => matches!(format, Format::Gemini | Format::AiSdk),
+        Speaker::Assistant => format.is_googles() || format == Format::AiSdk,
         Speaker::System => format == Format::OpenaiResponses,
     };
     may_have_media
@@ -235,6 +235,9 @@ fn correct_type<'a>(
         }
         Format::Gemini if piece.is_native && media.is_mislabelled && piece.raw.contains(EXCEL) => {
             piece.raw = piece.raw.replacen(EXCEL, &mime, 1).into();
+        }
+        Format::GeminiInteractions if piece.is_native && media.is_mislabelled => {
+            piece.set(&["mime_type"], Some(&literal(&mime)));
         }
         _ => return false,
     }

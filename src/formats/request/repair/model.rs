@@ -29,7 +29,7 @@ pub(super) fn fit<'a>(
                 }
             }
         }
-        Format::OpenaiResponses | Format::Gemini => {}
+        Format::OpenaiResponses | Format::Gemini | Format::GeminiInteractions => {}
     }
 }
 

@@ -22,7 +22,7 @@ enum Next {
 /// Marks reasoning as lost if the output that it led to does not follow it.
 pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], format: Format) {
     // Gemini may put its signature into a final thought, so such reasoning needs no output after it.
-    let at_end = if format == Format::Gemini { Next::Other } else { Next::Nothing };
+    let at_end = if format.is_googles() { Next::Other } else { Next::Nothing };
     let mut next = at_end;
     for turn in turns.iter_mut().rev() {
         let keeps_id = format == Format::OpenaiResponses && keeps_id(turn, &messages[turn.at]);

@@ -15,7 +15,7 @@ pub(super) fn mend(turns: &mut [Turn<'_>], messages: &[Message<'_>], target: Tar
     let has_results_alone = roles == Roles::Alternating
         || target.format == Format::Bedrock && target.model.rules.tools == Tools::ResultsAlone;
     // In the other formats, results are in a message of the user.
-    let has_tool_role = matches!(target.format, Format::OpenaiChat | Format::OpenaiResponses | Format::AiSdk);
+    let has_tool_role = !matches!(target.format, Format::Anthropic | Format::Gemini | Format::Bedrock);
     for next in 1..turns.len() {
         let previous = &turns[next - 1];
         let turn = &turns[next];

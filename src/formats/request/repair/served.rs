@@ -36,12 +36,14 @@ pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool, not
         remove_others(turns, |_| true);
         return;
     }
+    // Google does not pause in one of its own tools.
+    let can_pause = format != Format::GeminiInteractions;
     let is_assistant_or_tool = |turn: &Turn<'_>| matches!(turn.speaker, Speaker::Assistant | Speaker::Tool);
     let mut runs =
         turns.chunk_by_mut(|one, next| is_assistant_or_tool(one) == is_assistant_or_tool(next)).peekable();
     while let Some(run) = runs.next() {
         if is_assistant_or_tool(&run[0]) {
-            let may_wait = runs.peek().is_none() && (open || run.last().is_some_and(is_results));
+            let may_wait = can_pause && runs.peek().is_none() && (open || run.last().is_some_and(is_results));
             let kept = kept_calls(run, may_wait);
             remove_others(run, |index| kept.contains(&index));
         }

@@ -8,6 +8,7 @@ use super::{Format, Shown, bodies, events, made, shown};
 use crate::fallback::{Fallback, Limit, Recipe, Step};
 use crate::providers::rules::count;
 use crate::reduce::converted::ConvertedTools;
+use crate::request::write::UNSIGNED;
 
 /// The bodies after a step.
 fn after(step: Step, bodies: &[String]) -> Vec<String> {
@@ -32,7 +33,9 @@ proptest! {
                 let json = request.to_string();
                 prop_assert_eq!(json.matches("Question ").count(), questions, "{}", json);
                 for field in ["signature", "encrypted_content", "thought", "providerOptions"] {
-                    prop_assert_eq!(count(&request, field), 0, "{}", json);
+                    // Gemini's Interactions API requires a placeholder before calls.
+                    let placeholders = json.matches(&format!(r#""{field}":{UNSIGNED}"#)).count();
+                    prop_assert_eq!(count(&request, field), placeholders, "{}", json);
                 }
                 let calls = ["tool_calls", "call_id", "tool_use_id", "toolUse", "functionCall", "toolCallId"];
                 let has_calls = calls.iter().any(|field| count(&request, field) > 0);

@@ -13,6 +13,7 @@ mod rare;
 mod repairs;
 mod sdk;
 mod sections;
+mod steps;
 mod text_files;
 mod texts;
 mod toolsets;
@@ -289,7 +290,9 @@ fn a_steering_message_is_a_turn_of_the_user() {
     for format in Format::ALL {
         let request = made(&shown(&bodies), format, false).unwrap();
         let steering = messages(&request).iter().find(|message| message.to_string().contains("In Texas."));
-        assert_eq!(steering.unwrap()["role"], "user", "{request:#}");
+        let (field, user) =
+            if format == Format::GeminiInteractions { ("type", "user_input") } else { ("role", "user") };
+        assert_eq!(steering.unwrap()[field], user, "{request:#}");
     }
 }
 

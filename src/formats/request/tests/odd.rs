@@ -3,7 +3,7 @@
 
 /// Fields of messages, without braces. Several share an id. So calls and results occur twice, late, or
 /// alone.
-pub(super) const ODD: [&str; 45] = [
+pub(super) const ODD: [&str; 52] = [
     r#""role":"tool","parts":[{"type":"text","text":"41 pieces"}],"metadata":{}"#,
     r#""role":"tool","parts":[{"type":"text","text":"41"}],"metadata":{"tool_call_id":"functions.stock:0"}"#,
     r#""role":"tool","parts":[],"metadata":{},"tool_call_id":"functions.stock:0""#,
@@ -49,4 +49,11 @@ pub(super) const ODD: [&str; 45] = [
     r#""role":"assistant","parts":[{"type":"tool-pay","toolCallId":"p","state":"approval-responded","input":{},"approval":{"id":"ok2","approved":false}}],"metadata":{},"id":"m""#,
     r#""role":"assistant","parts":[{"type":"function","function":{"name":"stock","arguments":"{}"}}],"metadata":{},"content":null,"function_call":{"name":"stock","arguments":"{}"},"sent_as":"extra""#,
     r#""role":"user","parts":[{"type":"file","mediaType":"text/csv","data":"YSxi"},{"type":"file","mediaType":"text/plain","data":"?"}],"metadata":{},"sent_as":"content""#,
+    r#""role":"assistant","parts":[{"type":"thought","signature":"","summary":[{"type":"text","text":"Hm."}]}],"metadata":{},"sent_as":"step""#,
+    r#""role":"assistant","parts":[{"type":"function_call","id":"a","name":"see it","arguments":null}],"metadata":{},"sent_as":"step""#,
+    r#""role":"tool","parts":[{"type":"function_result","call_id":"a","result":[41]}],"metadata":{},"sent_as":"step""#,
+    r#""role":"tool","parts":[{"type":"function_result","call_id":"a","name":null,"result":[{"type":"text","text":""},{"type":"image","mime_type":"image/svg+xml","data":"AA=="}]}],"metadata":{},"sent_as":"step""#,
+    r#""role":"assistant","parts":[{"type":"url_context_call","id":"s1","arguments":{"urls":[]}}],"metadata":{},"sent_as":"step""#,
+    r#""role":"assistant","parts":[{"type":"text","text":"[tool call: see]"}],"metadata":{},"sent_as":"step""#,
+    r#""role":"assistant","parts":[{"type":"image","mime_type":"image/png","data":"AA=="}],"metadata":{},"sent_as":"step_content""#,
 ];

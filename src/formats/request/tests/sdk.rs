@@ -102,16 +102,23 @@ fn said(role: &str, text: &str, format: Format) -> Value {
     let role = if format == Format::Gemini && role == "assistant" { "model" } else { role };
     match format {
         Format::Gemini => json!({"role": role, "parts": [{"text": text}]}),
+        Format::GeminiInteractions => wrap(role, vec![json!({"type": "text", "text": text})], format),
         Format::Bedrock => json!({"role": role, "content": [{"text": text}]}),
         _ => json!({"role": role, "content": text}),
     }
 }
 
-/// A message with these parts. In OpenAI Responses, the first part is an item of its own.
+/// A message with these parts. In OpenAI Responses, the first part is an item of its own, and so is a thought
+/// in Gemini Interactions.
 fn wrap(role: &str, parts: Vec<Value>, format: Format) -> Value {
     match format {
         Format::OpenaiResponses => parts[0].clone(),
         Format::Gemini => json!({"role": if role == "assistant" { "model" } else { role }, "parts": parts}),
+        Format::GeminiInteractions if parts[0]["type"] == "thought" => parts[0].clone(),
+        Format::GeminiInteractions if role == "assistant" => {
+            json!({"type": "model_output", "content": parts})
+        }
+        Format::GeminiInteractions => json!({"type": format!("{role}_input"), "content": parts}),
         _ => json!({"role": role, "content": parts}),
     }
 }
@@ -133,6 +140,10 @@ fn shown(n: usize, format: Format) -> Value {
         Format::Gemini => {
             json!([{"inlineData": {"mimeType": "application/pdf", "data": "JVBERi0="}}, {"text": "Well?"}])
         }
+        Format::GeminiInteractions => json!([
+            {"type": "image", "mime_type": "image/png", "data": PIXEL, "resolution": "low"},
+            {"type": "document", "mime_type": "application/pdf", "data": "JVBERi0="},
+        ]),
         Format::Bedrock => json!([
             {"document": {"format": "pdf", "name": format!("report {n}"), "source": {"bytes": "JVBERi0="}}},
             {"text": "Well?"},
@@ -152,6 +163,9 @@ fn thought(n: usize, format: Format) -> Value {
         }
         Format::Anthropic => json!({"type": "thinking", "thinking": "Hm.", "signature": "c2ln"}),
         Format::Gemini => json!({"text": "Hm.", "thought": true}),
+        Format::GeminiInteractions => {
+            json!({"type": "thought", "signature": "c2ln", "summary": [{"type": "text", "text": "Hm."}]})
+        }
         Format::Bedrock => {
             json!({"reasoningContent": {"reasoningText": {"text": "Hm.", "signature": "c2ln"}}})
         }
@@ -175,6 +189,7 @@ fn reply(n: usize, format: Format) -> Vec<Value> {
         Format::Gemini => {
             vec![json!({"role": "model", "parts": [{"text": text, "thoughtSignature": "c2ln"}]})]
         }
+        Format::GeminiInteractions => vec![thought(n, format), said("assistant", &text, format)],
         Format::Bedrock => vec![wrap("assistant", vec![thought(n, format), json!({"text": text})], format)],
         _ => vec![wrap("assistant", vec![thought(n, format), json!({"type": "text", "text": text})], format)],
     }
@@ -184,6 +199,7 @@ fn silence(format: Format) -> Vec<Value> {
     match format {
         Format::Gemini => vec![json!({"role": "model", "parts": []})],
         Format::OpenaiResponses => vec![said("assistant", "", format)],
+        Format::GeminiInteractions => vec![json!({"type": "model_output"}), said("assistant", "", format)],
         _ => vec![json!({"role": "assistant", "content": []}), said("assistant", " \n", format)],
     }
 }
@@ -202,13 +218,18 @@ fn called(n: usize, calls: &[(String, String)], format: Format) -> Vec<Value> {
             json!({"functionCall": {"name": name, "args": {}}, "thoughtSignature": "c2ln"})
         }
         Format::Gemini => json!({"functionCall": {"name": name, "args": {"n": at}}}),
+        Format::GeminiInteractions => {
+            json!({"type": "function_call", "id": id, "name": name, "arguments": {"n": at}})
+        }
         Format::Bedrock => json!({"toolUse": {"toolUseId": id, "name": name, "input": {}}}),
         Format::AiSdk => json!({"type": "tool-call", "toolCallId": id, "toolName": name, "input": {}}),
     };
     let parts: Vec<Value> = calls.iter().enumerate().map(part).collect();
     match format {
         Format::OpenaiChat => vec![json!({"role": "assistant", "content": null, "tool_calls": parts})],
-        Format::OpenaiResponses => std::iter::once(thought(n, format)).chain(parts).collect(),
+        Format::OpenaiResponses | Format::GeminiInteractions => {
+            std::iter::once(thought(n, format)).chain(parts).collect()
+        }
         Format::Gemini => vec![wrap("assistant", parts, format)],
         _ => vec![wrap("assistant", std::iter::once(thought(n, format)).chain(parts).collect(), format)],
     }
@@ -222,6 +243,9 @@ fn tool_results(calls: &[(String, String)], format: Format) -> Vec<Value> {
             json!({"type": "tool_result", "tool_use_id": id, "content": [{"type": "text", "text": "41"}]})
         }
         Format::Gemini => json!({"functionResponse": {"name": name, "response": {"result": 41}}}),
+        Format::GeminiInteractions => {
+            json!({"type": "function_result", "call_id": id, "name": name, "result": {"n": 41}})
+        }
         Format::Bedrock => {
             json!({"toolResult": {"toolUseId": id, "content": [{"text": "41"}], "status": "success"}})
         }
@@ -232,7 +256,7 @@ fn tool_results(calls: &[(String, String)], format: Format) -> Vec<Value> {
     let parts: Vec<Value> = calls.iter().map(part).collect();
     match format {
         _ if parts.is_empty() => Vec::new(),
-        Format::OpenaiChat | Format::OpenaiResponses => parts,
+        Format::OpenaiChat | Format::OpenaiResponses | Format::GeminiInteractions => parts,
         Format::AiSdk => vec![wrap("tool", parts, format)],
         _ => vec![wrap("user", parts, format)],
     }
@@ -253,6 +277,16 @@ fn searched(n: usize, format: Format) -> Vec<Value> {
             ],
             format,
         )],
+        Format::GeminiInteractions => {
+            let tool = ["google_search", "tool_search", "mcp_server_tool"][n % 3];
+            let id = format!("search_{n}");
+            vec![
+                thought(n, format),
+                json!({"type": format!("{tool}_call"), "id": id, "arguments": {}, "signature": "c2ln"}),
+                json!({"type": format!("{tool}_result"), "call_id": id, "result": [], "signature": "c2ln"}),
+                said("assistant", "Found.", format),
+            ]
+        }
         _ => reply(n, format),
     }
 }
