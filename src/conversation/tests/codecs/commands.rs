@@ -384,7 +384,8 @@ fn messages_and_replies_of_gemini_interactions_need_the_new_protocol() {
     ] {
         let body = format!(r#""role":"user","parts":[],"metadata":{{}}{end}"#).into();
         let messages = vec![text(5), crate::NewMessage { body, ..text(5) }];
-        assert_eq!(Action::Write(Write { messages, ..written() }).required_protocol(), protocol, "{end}");
+        let write = Action::Write(Box::new(Write { messages, ..written() }));
+        assert_eq!(write.required_protocol(), protocol, "{end}");
     }
     let Action::BeginReply(mut begin) = crate::tests::queue::beginning(&reply, None) else { unreachable!() };
     begin.format = crate::GEMINI_INTERACTIONS.to_owned();
