@@ -56,7 +56,7 @@ pub use id::{ConversationId, IdDigest, InvalidId, MAX_ID_BYTES};
 pub use messages::codec::FrameLocation;
 pub use messages::hints::{Hints, Receipt};
 pub use messages::interactions::GEMINI_INTERACTIONS;
-pub use messages::kinds::is_file;
+pub use messages::kinds::{is_file, may_bind_reasoning};
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
 };

@@ -41,6 +41,12 @@ pub(crate) fn is_signed(kind: &PartKind) -> bool {
     })
 }
 
+/// Whether a `signature` in the options of this provider of the AI SDK may be Claude's. Gateways pass that
+/// on under their own names. Gemini's Interactions API has a field of the same name, which binds nothing.
+pub fn may_bind_reasoning(provider: &str) -> bool {
+    provider != "google"
+}
+
 /// Whether this is the result of a tool that the provider runs itself, such as `web_search_tool_result`.
 pub(crate) fn is_served_result(kind: &str) -> bool {
     kind.ends_with("_tool_result")

@@ -9,7 +9,7 @@ use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{InvalidPart, REDACTED_PART};
-use crate::messages::kinds::is_served_result;
+use crate::messages::kinds::{is_served_result, may_bind_reasoning};
 
 pub(super) enum Role {
     Plain,
@@ -102,11 +102,11 @@ impl<'a> PartHead<'a> {
         }
     }
 
-    /// Whether the provider has signed this part.
+    /// Whether the provider has signed this part together with everything before it.
     pub(super) fn is_signed(&self) -> bool {
         self.provider.is_some_and(|json| {
             let providers: Result<BTreeMap<Cow<'_, str>, Signed>, _> = serde_json::from_str(json);
-            providers.is_ok_and(|providers| providers.values().any(|signed| signed.0))
+            providers.is_ok_and(|all| all.iter().any(|(name, signed)| signed.0 && may_bind_reasoning(name)))
         })
     }
 

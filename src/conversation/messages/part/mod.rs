@@ -401,6 +401,7 @@ mod tests {
             (signed("providerMetadata", r#""signature":"c2ln""#), "reasoning-signed"),
             (signed("providerOptions", r#""redactedData":"c2ln""#), "reasoning-signed"),
             (signed("providerOptions", r#""other":"signature""#), "reasoning"),
+            (signed("providerOptions", r#""signature":"c2ln""#).replace("anthropic", "google"), "reasoning"),
         ] {
             assert_eq!(inspect_part(&part).unwrap().kind.as_str(), kind, "{part}");
         }

@@ -1,6 +1,6 @@
 //! Reads the reasoning of a model, which is only sent back to the same provider.
 
-use fastpaca_conversation::ReasoningRule;
+use fastpaca_conversation::{ReasoningRule, may_bind_reasoning};
 
 use super::super::block::Thought;
 use super::super::note::Change;
@@ -8,7 +8,7 @@ use super::Reader;
 use crate::Format;
 use crate::family::{Model, Reasoning, named_by};
 use crate::json::fields::{Object, is_blank, is_empty, scalar};
-use crate::json::get_field;
+use crate::json::{fields_of, get_field};
 
 /// How GPT's encrypted reasoning begins on Bedrock: `rsn_` in base64.
 const GPT_ON_BEDROCK: &str = "\"cnNuX";
@@ -44,7 +44,8 @@ impl<'a> Reader<'a> {
             Format::OpenaiResponses => return Ok(item_thought(part)),
             Format::AiSdk => {
                 let options = part.any(&["providerOptions", "providerMetadata"]);
-                if !options.is_some_and(|options| options.contains("\"signature\"")) {
+                let mut providers = fields_of(options.unwrap_or_default());
+                if !providers.any(|it| may_bind_reasoning(&it.name) && it.value.contains("\"signature\"")) {
                     return Ok(Thought::Free);
                 }
                 is_on_bedrock = options.is_some_and(|options| options.contains("edrock\":"));

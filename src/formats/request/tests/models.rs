@@ -353,3 +353,15 @@ fn kimi_gets_ids_that_name_their_tool() {
         assert_eq!(ids(OpenaiChat, name, "/reasoning_content").len(), count, "{name}");
     }
 }
+
+#[test]
+fn only_claudes_signature_binds_reasoning_in_the_ai_sdk() {
+    for (provider, stays) in [("google", true), ("anthropic", false), ("gateway", false)] {
+        let thought =
+            json!({"type": "reasoning", "text": "", "providerOptions": {provider: {"signature": "c2ln"}}});
+        let reply = said("assistant", json!([thought, {"type": "text", "text": "Yes."}]));
+        let bodies = bodies(&[user_message(), reply, user_message()]);
+        let rebound = written(&shown(&bodies), for_model(AiSdk, "smart"), true).unwrap();
+        assert_eq!(messages(&rebound)[1]["content"][0] == thought, stays, "{provider}");
+    }
+}
