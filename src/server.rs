@@ -250,7 +250,7 @@ impl Server {
         let failure = Failure::default();
         let estimator =
             Estimator::new(&config.token_estimator).map_err(|e| StartError::Estimator(e.to_string()))?;
-        let shards = Shards::new(failure.clone(), config.request_timeout);
+        let shards = Shards::new(failure.clone(), config.request_timeout, estimator);
         // The limit is the same on every node, whether it hosts the conversation or asks a node that does.
         shards.bound_windows(peer::body_bytes_max(&config).into());
         // A segment of the journal has room for two batches, on every node.

@@ -329,11 +329,16 @@ mod tests {
 
     use super::*;
     use crate::store;
+    use crate::tokens::Estimator;
 
     #[tokio::test]
     async fn a_log_that_could_not_be_read_is_reported_whatever_is_written() {
         let context = Context {
-            shards: Shards::new(store::Failure::default(), Duration::from_secs(1)),
+            shards: Shards::new(
+                store::Failure::default(),
+                Duration::from_secs(1),
+                Estimator::parse("chars:4").unwrap(),
+            ),
             // There is nothing to write, so it does not connect. No server could have this socket.
             postgres: Postgres::new("postgres://fastpaca@localhost/archive?host=/dev/null", 1).unwrap(),
             metrics: Metrics::new(),

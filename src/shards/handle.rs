@@ -26,6 +26,7 @@ use super::upkeep::erasures::ErasureUpkeep;
 use super::upkeep::long_stops::LongStops;
 use crate::conversation::ConversationId;
 use crate::store::Failure;
+use crate::tokens::Estimator;
 
 /// Maximum number of bytes of commands that are proposed here and have no outcome yet. More proposals wait.
 pub(super) const PROPOSED_BYTES_MAX: usize = 64 << 20;
@@ -79,14 +80,15 @@ pub(super) struct ShardsState {
 impl Shards {
     /// Creates shards that are starting until [`Shards::attach`]. `request_timeout` limits how long a read
     /// waits for a quorum, and how long a proposal may stay pending before its outcome counts as unknown.
-    pub fn new(failure: Failure, request_timeout: Duration) -> Self {
+    /// `estimator` is the one that counts new messages by default.
+    pub fn new(failure: Failure, request_timeout: Duration, estimator: Estimator) -> Self {
         let state = ShardsState {
             attached: OnceLock::new(),
             proposed_bytes: Semaphore::new(PROPOSED_BYTES_MAX),
             archive: Archive::new(),
             response_memory: ResponseMemory::new(request_timeout),
             placeholders: PlaceholderCache::new(),
-            counts: Arc::new(CountCache::new()),
+            counts: Arc::new(CountCache::new(estimator)),
             scan_turns: ScanTurns::new(crate::workers::available_cores()),
             others: OthersState::new(),
             window_bytes_max: OnceLock::new(),

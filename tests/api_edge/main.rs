@@ -15,6 +15,7 @@ mod command;
 mod console;
 mod conveniences;
 mod conversations;
+mod cheaper_files;
 mod deltas;
 mod documented;
 mod edits;

@@ -299,9 +299,9 @@ fn check_shape(document: &Value, reference: &str, value: &Value) {
 
 #[tokio::test]
 async fn a_node_that_is_about_to_stop_asks_clients_to_leave() {
-    let shards = Shards::new(Failure::default(), Duration::from_secs(1));
     let config = Config::for_test("/nonexistent");
     let estimator = Estimator::new(&config.token_estimator).unwrap();
+    let shards = Shards::new(Failure::default(), Duration::from_secs(1), estimator);
     let app = App::new(shards.clone(), estimator, Arc::new(config), Metrics::new());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/health/live", listener.local_addr().unwrap());

@@ -45,7 +45,8 @@ impl LoneNode {
         let node = Arc::new(start_node(me, dir.path(), failure.clone()).await);
         let peers = PeerSettings::new(me.0, "a");
         let peers = Peers::start(peers, Handle::current(), Handle::current(), Metrics::new());
-        let shards = Shards::new(failure.clone(), PATIENCE);
+        let estimator = crate::tokens::Estimator::parse("chars:4").unwrap();
+        let shards = Shards::new(failure.clone(), PATIENCE, estimator);
         let placement = watch::Sender::new(Arc::new(Placement::new([])));
         shards.attach(node.clone(), peers.clone(), placement.subscribe());
         let parts = NodeParts { node, peers, shards, failure };

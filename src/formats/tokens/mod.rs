@@ -14,6 +14,7 @@
 
 mod billed_input;
 mod bpe;
+mod cheaper_files;
 mod chunks;
 mod encrypted;
 mod first_rows;

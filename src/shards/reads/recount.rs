@@ -1,6 +1,9 @@
-//! Plans with the token counts of the model that a read names, wherever these exceed the stored ones. If
-//! the model drops its old reasoning, the replies before the newest user message are counted without it.
-//! For OpenAI Responses, a large CSV file is counted by its first rows.
+//! Plans with the token counts of the model that a read names, wherever these exceed the stored ones. A
+//! lower count is used in three cases:
+//!
+//! - The node's own estimator has counted a file that costs this model less.
+//! - If the model drops its old reasoning, the replies before the newest user message are counted without it.
+//! - For OpenAI Responses, a large CSV file is counted by its first rows.
 //!
 //! A message may have been counted for another model. Its count for this one depends only on its body, so
 //! every replica finds the same, and a cut stays where it is. The counts are cached by [`Batch`]: a turn
@@ -12,6 +15,7 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use quick_cache::Weighter;
@@ -72,6 +76,8 @@ impl<'a> Counting<'a> {
 /// The estimators of a read: for all messages, and for replies without their reasoning.
 #[derive(Clone, Copy)]
 struct Estimators {
+    /// Counts the messages whose appends name no estimator.
+    of_node: Estimator,
     whole: Option<Estimator>,
     without_reasoning: Option<Estimator>,
     think_tags: ThinkTags,
@@ -80,7 +86,7 @@ struct Estimators {
 /// What one message adds to the lists of [`Counts`].
 #[derive(Default)]
 struct MessageCounts {
-    larger: Option<Measured>,
+    corrected: Option<Measured>,
     without_reasoning: Option<Measured>,
     first_rows: Option<Measured>,
 }
@@ -89,22 +95,33 @@ impl Estimators {
     fn measure(self, body: &[u8], stored: u32) -> MessageCounts {
         let Ok(body) = str::from_utf8(body) else { return MessageCounts::default() };
         let without_reasoning = |it: Estimator| it.measure_without_reasoning(body, stored, self.think_tags);
+        let corrected = |model: Estimator| {
+            model.measure_stored(body).filter(|count| match count.total.cmp(&stored) {
+                Ordering::Less => self.of_node.has_overpriced_file(body, stored, &model),
+                Ordering::Equal => false,
+                Ordering::Greater => true,
+            })
+        };
         MessageCounts {
-            larger: self.whole.and_then(|it| it.measure_stored(body)).filter(|count| count.total > stored),
+            corrected: self.whole.and_then(corrected),
             without_reasoning: self.without_reasoning.and_then(without_reasoning),
             first_rows: self.whole.and_then(|it| it.measure_first_rows(body, stored)),
         }
     }
 }
 
-pub(in crate::shards) struct CountCache(Cache<(Scope, Batch), Arc<Counts>, Weight>);
+pub(in crate::shards) struct CountCache {
+    counts: Cache<(Scope, Batch), Arc<Counts>, Weight>,
+    /// The node's estimator.
+    estimator: Estimator,
+}
 
 /// The cached counts of the first `counted` messages of a batch.
 #[derive(Clone, Default)]
 struct Counts {
     counted: usize,
-    /// The messages whose stored count is too low: the position, body checksum and new count of each.
-    larger: Vec<(usize, u32, Measured)>,
+    /// The messages whose stored count is replaced: the position, body checksum and new count of each.
+    corrected: Vec<(usize, u32, Measured)>,
     /// The replies with reasoning that the model drops: the position, body checksum and count without
     /// reasoning.
     without_reasoning: Vec<(usize, u32, Measured)>,
@@ -117,15 +134,16 @@ struct Weight;
 
 impl Weighter<(Scope, Batch), Arc<Counts>> for Weight {
     fn weight(&self, _: &(Scope, Batch), counts: &Arc<Counts>) -> u64 {
-        let entries = counts.larger.iter().chain(&counts.without_reasoning).chain(&counts.first_rows);
+        let entries = counts.corrected.iter().chain(&counts.without_reasoning).chain(&counts.first_rows);
         let bytes = entries.map(|entry| size_of_val(entry) + size_of_val(&*entry.2.parts));
         ENTRY_BYTES + bytes.sum::<usize>() as u64
     }
 }
 
 impl CountCache {
-    pub(in crate::shards) fn new() -> CountCache {
-        CountCache(Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES / 4) as usize, CACHE_BYTES, Weight))
+    pub(in crate::shards) fn new(estimator: Estimator) -> CountCache {
+        let counts = Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES / 4) as usize, CACHE_BYTES, Weight);
+        CountCache { counts, estimator }
     }
 }
 
@@ -151,8 +169,9 @@ struct Recounted<'a> {
     drops_before: u64,
     /// The seq of each message whose reasoning is dropped, with the tokens of that reasoning. Sorted by seq.
     dropped: RefCell<Vec<(u64, u32)>>,
-    /// Replies that are not counted yet may be mostly reasoning, and the window then reaches much further
-    /// back. So their counts are divided by this, which lets one attempt find many missing batches.
+    /// Messages that are not counted yet may be mostly reasoning or cheaper files, and the window then
+    /// reaches much further back. So their counts are divided by this, which lets one attempt find many
+    /// missing batches.
     uncounted_divisor: u32,
     /// Whether an uncounted message that may be a large CSV counts as empty. The window may reach much
     /// further back once the message is counted, so this lets one attempt find many missing batches.
@@ -166,8 +185,9 @@ impl Recounted<'_> {
     /// The messages with their new counts. `None` if these are the stored ones.
     fn recount(&self, batch: Batch, metas: &[MessageMeta]) -> Option<Vec<MessageMeta>> {
         let is_countable = |meta: &MessageMeta| meta.location.is_local() || self.is_being_copied;
+        let may_shrink = |meta: &MessageMeta| meta.role == RoleKind::Other || meta.parts.listed().is_some();
         let key = (self.scope, batch);
-        let counts = self.cache.0.get(&key).unwrap_or_default();
+        let counts = self.cache.counts.get(&key).unwrap_or_default();
         let uncounted = metas.iter().enumerate().skip(counts.counted).filter(|(_, meta)| is_countable(meta));
         let messages: Vec<_> = uncounted.map(|(at, meta)| (at, meta.location, meta.token_count)).collect();
         let mut recounted = Cow::Borrowed(metas);
@@ -175,7 +195,7 @@ impl Recounted<'_> {
             for (at, _, tokens) in &messages {
                 if self.skips_uncounted_csv && *tokens >= LARGE_CSV_TOKENS {
                     recounted.to_mut()[*at].set_counts(0, &[]);
-                } else if self.uncounted_divisor > 1 && metas[*at].role == RoleKind::Other {
+                } else if self.uncounted_divisor > 1 && may_shrink(&metas[*at]) {
                     recounted.to_mut()[*at].set_counts(tokens / self.uncounted_divisor, &[]);
                 }
             }
@@ -187,7 +207,7 @@ impl Recounted<'_> {
             metas.get(*position).is_some_and(|meta| meta.location.crc == *crc && is_countable(meta))
         };
         let first_rows = counts.first_rows.iter().filter(|_| self.reads_first_rows);
-        for (position, _, measured) in counts.larger.iter().chain(first_rows).filter(is_current) {
+        for (position, _, measured) in counts.corrected.iter().chain(first_rows).filter(is_current) {
             recounted.to_mut()[*position].set_counts(measured.total, &measured.parts);
         }
         let mut dropped = Vec::new();
@@ -264,13 +284,17 @@ where
     }
     let without_reasoning =
         if drops { whole.or_else(|| Estimator::parse(DEFAULT_ESTIMATOR).ok()) } else { None };
-    let estimators = Estimators { whole, without_reasoning, think_tags };
+    let estimators = Estimators { of_node: cache.estimator, whole, without_reasoning, think_tags };
     let of_model = xxh3_64_with_seed(model.as_bytes(), u64::from(drops) | (think_tags as u64) << 1);
     let seed = xxh3_64_with_seed(bodies.id.as_str().as_bytes(), of_model);
-    let mut attempts = 0;
+    let mut attempts = 0_usize;
     loop {
         attempts += 1;
         let is_last = attempts == ATTEMPTS_MAX;
+        // Unless reasoning is dropped, counts seldom fall, and two attempts find all missing batches.
+        let undivided_attempts = if drops { 1 } else { 2 };
+        let uncounted_divisor =
+            if is_last { 1 } else { 4_u32.pow(attempts.saturating_sub(undivided_attempts) as u32) };
         let shared = cache.clone();
         let attempt = move |c: &Conversation, id: &ConversationId, history: &dyn History, query: &Q| {
             let generation = [c.created_at_ms(), c.first_version()].map(u64::to_le_bytes);
@@ -288,7 +312,7 @@ where
                     0
                 },
                 dropped: RefCell::default(),
-                uncounted_divisor: if drops && !is_last { 4_u32.pow(attempts as u32 - 1) } else { 1 },
+                uncounted_divisor,
                 skips_uncounted_csv: reads_first_rows && !is_last,
                 runs: RefCell::default(),
                 missing: RefCell::default(),
@@ -326,12 +350,12 @@ async fn count(
             let measured = if is_small { measure()? } else { run_blocking(measure).await? };
             for ((position, location, _), found) in messages.iter().zip(measured) {
                 let entry = |measured| (*position, location.crc, measured);
-                counts.larger.extend(found.larger.map(entry));
+                counts.corrected.extend(found.corrected.map(entry));
                 counts.without_reasoning.extend(found.without_reasoning.map(entry));
                 counts.first_rows.extend(found.first_rows.map(entry));
             }
         }
-        cache.0.insert(key, Arc::new(counts));
+        cache.counts.insert(key, Arc::new(counts));
     }
     Ok(())
 }

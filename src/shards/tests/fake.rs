@@ -445,7 +445,8 @@ impl Cluster {
         for group in self.groups.iter().filter(|group| placement.hosts(group.number).contains(&node)) {
             self.host(node, group.number);
         }
-        let shards = Shards::new(Failure::default(), Duration::from_secs(10));
+        let estimator = crate::tokens::Estimator::parse("chars:4").unwrap();
+        let shards = Shards::new(Failure::default(), Duration::from_secs(10), estimator);
         shards.attach_parts(local, FakeLinks(Arc::downgrade(&self.net)), self.placement.subscribe());
         self.net.nodes.write().insert(node, shards.clone());
         self.nodes.push(shards);
