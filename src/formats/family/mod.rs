@@ -110,6 +110,16 @@ pub(crate) enum Tools {
     OnlyIndexed,
 }
 
+/// Which media a model accepts inside a tool result on Bedrock. It may see others in a user message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ResultMedia {
+    All,
+    /// All but documents that are not text, such as a PDF.
+    NoBinaryDocuments,
+    NoImages,
+    None,
+}
+
 /// The rules of a family.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Rules {
@@ -278,6 +288,17 @@ impl Model {
 
     pub(crate) fn is_claude(self) -> bool {
         self.family == Some("claude")
+    }
+
+    pub(crate) fn result_media_on_bedrock(self) -> ResultMedia {
+        match self.family {
+            Some("claude" | "llama") => ResultMedia::All,
+            Some("nova") => ResultMedia::NoBinaryDocuments,
+            Some("mistral") => ResultMedia::NoImages,
+            // Without a name, or behind the ARN of an inference profile, the model may well be Claude.
+            None if !self.is_unknown() || self.is_on_bedrock => ResultMedia::All,
+            _ => ResultMedia::None,
+        }
     }
 
     /// Whether the model has a Bedrock ID, and accepts cache breakpoints on Bedrock.

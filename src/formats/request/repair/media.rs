@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::super::arrange::{Arranged, Turn, TurnContent};
+use super::super::arrange::Arranged;
 use super::super::block::{Block, MessagePart, Output};
 use super::super::charset::Decoded;
 use super::super::media::{Body, Kind, Media, Undecodable};
@@ -102,9 +102,6 @@ pub(super) fn fit<'a>(
         }
         format == Format::Bedrock && names.give(piece, messages[at].seq, notes)
     });
-    if format == Format::OpenaiChat {
-        move_out_of_results(&mut arranged.turns);
-    }
     displaced_by.map_or(0, |at| messages[at].seq)
 }
 
@@ -280,32 +277,6 @@ fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> 
         }
     }
     displaced_by
-}
-
-/// In Chat Completions, results can only have text. Their media follow in a message of the user.
-fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
-    for mut turn in std::mem::take(turns) {
-        let mut moved = Vec::new();
-        let results =
-            if let TurnContent::Results(results) = &mut turn.content { &mut results[..] } else { &mut [] };
-        for call in results {
-            if let Some((_, MessagePart { block: Block::ToolResult(result), .. })) = &mut call.result
-                && let Output::Pieces(pieces) = &mut result.output
-                && pieces.iter().any(|piece| matches!(piece.block, Block::Media(_)))
-            {
-                moved.push(MessagePart::text(&format!("[result of {}]", call.name)));
-                moved.extend(pieces.extract_if(.., |piece| matches!(piece.block, Block::Media(_))));
-                if pieces.is_empty() {
-                    result.output = Output::of("\"The result is shown below.\"");
-                }
-            }
-        }
-        let at = turn.at;
-        turns.push(turn);
-        if !moved.is_empty() {
-            turns.push(Turn::new(at, Speaker::User, false, TurnContent::Pieces(moved)));
-        }
-    }
 }
 
 /// Assigns unique document names for Bedrock, which rejects a request with duplicate names.

@@ -8,6 +8,7 @@ mod changed;
 mod media;
 mod model;
 mod reasoning;
+mod result_media;
 mod roles;
 mod served;
 mod toolset;
@@ -60,6 +61,9 @@ pub(super) fn all<'a>(
         format != Format::OpenaiResponses && arranged.system.iter().chain(&arranged.turns).all(is_plain);
     let displaced_by = if has_only_texts { 0 } else { parts(arranged, messages, target, cut_to, notes) };
     roles::mend(&mut arranged.turns, messages, target);
+    if format == Format::Bedrock && target.model.family().is_none_or(|family| family == "claude") {
+        roles::part_documents_from_results(&mut arranged.turns);
+    }
     displaced_by
 }
 
@@ -97,6 +101,7 @@ fn parts<'a>(
         }
     }
     let displaced_by = media::fit(arranged, messages, format, cut_to, notes);
+    result_media::move_out(&mut arranged.turns, target);
     arranged.turns.retain(|turn| !turn.is_empty());
     if format == Format::Bedrock {
         drop_lone_breakpoints(&mut arranged.turns, messages, notes);

@@ -2,7 +2,9 @@
 //! system messages. This decides the [`Seam`] between two turns, and the writers follow it.
 
 use super::super::Target;
-use super::super::arrange::{Seam, Turn};
+use super::super::arrange::{Seam, Turn, TurnContent};
+use super::super::block::{Block, MessagePart};
+use super::super::media::Kind;
 use super::super::read::{Message, Speaker};
 use crate::Format;
 use crate::family::{Roles, Tools};
@@ -32,6 +34,29 @@ pub(super) fn mend(turns: &mut [Turn<'_>], messages: &[Message<'_>], target: Tar
             // Join the rest of a joined reply too, since its calls must stay together.
             (Speaker::Assistant, Speaker::Assistant) if previous.seam == Seam::Joined => Seam::Joined,
             _ => Seam::Usual,
+        };
+    }
+}
+
+/// Claude on Bedrock rejects any document but a PDF in a message with tool results. Bedrock joins messages of
+/// the same role, so the assistant must speak between them.
+pub(super) fn part_documents_from_results(turns: &mut [Turn<'_>]) {
+    let is_rejected = |piece: &MessagePart<'_>| match &piece.block {
+        Block::Media(media) => media.kind == Kind::Document && media.extension() != Some("pdf"),
+        _ => false,
+    };
+    let mut follows_results = false;
+    for turn in turns {
+        if follows_results
+            && turn.speaker == Speaker::User
+            && matches!(&turn.content, TurnContent::Pieces(pieces) if pieces.iter().any(is_rejected))
+        {
+            turn.seam = Seam::AfterReply;
+        }
+        follows_results = match turn.speaker {
+            Speaker::Tool => true,
+            Speaker::User => follows_results && turn.seam != Seam::AfterReply,
+            Speaker::Assistant | Speaker::System => false,
         };
     }
 }

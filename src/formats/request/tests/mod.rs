@@ -1,5 +1,6 @@
 //! Requests from generated conversations break no rule of any provider.
 
+mod bedrock_media;
 mod breakpoints;
 mod changed;
 mod encodings;
