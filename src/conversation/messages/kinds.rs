@@ -62,6 +62,9 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
 /// The kind of a result that [lists a browser's tabs](super::part::is_browser_state) and has nothing else.
 pub(crate) const BROWSER_STATE_RESULT: &str = "tool_result#browser_state";
 
+/// The suffix that marks the kind of the output of a tool that OpenAI runs within one response.
+pub(crate) const HOSTED: &str = "#hosted";
+
 /// The suffix that marks the kind of a result which is useless if truncated, such as a reference to other
 /// chats.
 pub(crate) const ALL_OR_NOTHING: &str = "#whole";

@@ -27,7 +27,7 @@ use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
 use crate::Transcript;
-use crate::messages::kinds::is_signed;
+use crate::messages::kinds::{HOSTED, is_signed};
 use crate::messages::message::{Location, MessageMeta, ToolLink};
 use crate::messages::side::Side;
 use crate::messages::tool_use::ToolUse;
@@ -91,11 +91,14 @@ impl Line {
     }
 }
 
-/// Whether a message is the output of a tool search that directly follows its call. OpenAI runs such a search
-/// within one response, which may have other calls before and after it.
-pub(super) fn is_hosted_search_output(meta: &MessageMeta) -> bool {
-    matches!(meta.tool_use(), ToolUse::Results { back: 1, .. })
-        && matches!(meta.parts.listed(), Some([part]) if part.kind.as_str() == "tool_search_output")
+/// Whether a message is the output of a tool that OpenAI runs within one response, which may have other calls
+/// before and after it. A tool search counts as such a tool if its output directly follows its call.
+pub(super) fn is_hosted_output(meta: &MessageMeta) -> bool {
+    let Some([part]) = meta.parts.listed() else { return false };
+    match part.kind.as_str() {
+        "tool_search_output" => matches!(meta.tool_use(), ToolUse::Results { back: 1, .. }),
+        kind => kind.ends_with(HOSTED),
+    }
 }
 
 /// A user message, or a round.
@@ -244,7 +247,7 @@ impl<'a> Turns<'a> {
             let ends = match older.side {
                 Side::Assistant => line.side == Side::Assistant && line.is_plain() && older.is_plain(),
                 Side::Results if spoken && oldest_call < older.seq => {
-                    !is_hosted_search_output(self.events.get(older.seq)?)
+                    !is_hosted_output(self.events.get(older.seq)?)
                 }
                 _ if spoken => true,
                 Side::User => !self.is_interjection(older.seq, newest_call)?,

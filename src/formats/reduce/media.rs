@@ -12,6 +12,7 @@ use super::{DEPTH_MAX, Patch};
 use crate::files::files;
 use crate::json::fields::{is_spelling, literal};
 use crate::json::{fields_of, get_field, items, string};
+use crate::reply::draft::field;
 use crate::stored::kind;
 
 /// Shorter base64 is not worth replacing, and may be an id.
@@ -53,7 +54,7 @@ fn without_media_except(body: &str, links: Links, stays: fn(&str) -> bool) -> Op
         if field.name == "parts" {
             let approved = calls_with_approval(field.value);
             let parts = items(field.value).filter(|part| !may_run(part, &approved) && !stays(part));
-            parts.for_each(|part| finder.item(part, 0));
+            parts.for_each(|part| finder.item("parts", part, 0));
         } else {
             finder.value(&field.name, field.value, 0);
         }
@@ -77,7 +78,7 @@ fn may_run(part: &str, approved: &[&str]) -> bool {
 /// A part without its media, whether inline or linked: both take tokens.
 pub(super) fn part_without_media(part: &str) -> String {
     let mut finder = Finder { patch: Patch::new(part), links: Links::WithTokens };
-    finder.item(part, 0);
+    finder.item("parts", part, 0);
     finder.patch.apply()
 }
 
@@ -96,8 +97,8 @@ enum Links {
 }
 
 impl<'a> Finder<'a> {
-    /// Visits a part, or an item of another list, such as the content of a tool result.
-    fn item(&mut self, item: &'a str, depth: usize) {
+    /// Visits an item of the list with this name, such as a part, or the content of a tool result.
+    fn item(&mut self, list: &str, item: &'a str, depth: usize) {
         if !item.starts_with('{') {
             return self.value("", item, depth);
         }
@@ -109,6 +110,18 @@ impl<'a> Finder<'a> {
         }
         let named = kind_of(item);
         let Some(noun) = noun(&named) else { return };
+        // Calls, results, citations and tools keep their type, even if it has a word such as `video`.
+        if get_field(item, "call_id").is_some() || matches!(list, "annotations" | "tools") {
+            if self.patch.edits.len() > before
+                && kind == "video_read_call_output"
+                && let Some(clip) = get_field(item, "output")
+            {
+                // OpenAI accepts a text in place of the whole clip, but not in place of a frame.
+                self.patch.edits.truncate(before);
+                self.patch.replace(clip, literal(&placeholder(noun, "")));
+            }
+            return;
+        }
         let is_linked = match self.links {
             Links::Stay => false,
             Links::WithTokens => noun == "image" || depth == 0,
@@ -120,17 +133,19 @@ impl<'a> Finder<'a> {
             return;
         }
         self.patch.edits.truncate(before);
-        let typed = match &*kind {
-            "" => "",
+        let opening = match &*kind {
+            "" => r#""text""#,
+            // The outputs of OpenAI's code interpreter are images or logs.
+            "image" if list == "outputs" => r#""type":"logs","logs""#,
             kind if kind.starts_with("input_") && get_field(item, kind).is_none() => {
-                r#""type":"input_text","#
+                r#""type":"input_text","text""#
             }
-            _ => r#""type":"text","#,
+            _ => r#""type":"text","text""#,
         };
         let breakpoint = fields_of(item).find(|field| field.name == "cache_control");
         let breakpoint = breakpoint.map(|field| format!(",{}", field.text)).unwrap_or_default();
         let text = literal(&placeholder(noun, item));
-        self.patch.replace(item, format!(r#"{{{typed}"text":{text}{breakpoint}}}"#));
+        self.patch.replace(item, format!("{{{opening}:{text}{breakpoint}}}"));
     }
 
     fn value(&mut self, name: &str, value: &'a str, depth: usize) {
@@ -147,7 +162,7 @@ impl<'a> Finder<'a> {
             Some(b'"') if name != "text" && is_base64(name, value) => {
                 self.patch.replace(value, literal(&placeholder("file", "")));
             }
-            Some(b'[') => items(value).for_each(|item| self.item(item, depth + 1)),
+            Some(b'[') => items(value).for_each(|item| self.item(name, item, depth + 1)),
             Some(b'{') => self.object(name, value, depth),
             _ => {}
         }
@@ -184,11 +199,13 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// The type of a part. Bedrock and Gemini name it by the only field.
+/// The type of a part. Bedrock and Gemini name it by the only field. A guarded image of Bedrock is an image.
 fn kind_of(part: &str) -> Cow<'_, str> {
     let kind = kind(part);
     let bare = fields_of(part).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
-    bare.map_or(kind, |first| first.name)
+    let kind = bare.map_or(kind, |first| first.name);
+    let guards_image = kind == "guardContent" && field(part, &["guardContent", "image"]).is_some();
+    if guards_image { Cow::Borrowed("image") } else { kind }
 }
 
 /// What a placeholder calls a part of this type. `None` if such a part is not a file.

@@ -143,7 +143,8 @@ fn shorten<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize, wrap: impl F
 fn joined_texts(output: &str) -> Option<String> {
     let parts = if kind(output) == "content" { get_field(output, "value")? } else { output };
     let text = |part| {
-        let is_text = matches!(&*kind(part), "text" | "input_text") || fields_of(part).count() == 1;
+        let is_text =
+            matches!(&*kind(part), "text" | "input_text" | "output_text") || fields_of(part).count() == 1;
         string(get_field(part, "text").filter(|_| is_text)?)
     };
     let texts: Option<Vec<_>> = parts.starts_with('[').then(|| items(parts).map(text).collect())?;
@@ -183,6 +184,7 @@ fn as_output(kind: &str, output: &str, text: &str) -> String {
             let has_failed = self::kind(output).starts_with("error");
             format!(r#"{{"type":"{}","value":{text}}}"#, if has_failed { "error-text" } else { "text" })
         }
+        "multi_agent_call_output" => format!(r#"[{{"type":"output_text","text":{text}}}]"#),
         "shell_call_output" => {
             let outcome = items(output).last().and_then(|last| get_field(last, "outcome"));
             let outcome = outcome.unwrap_or(r#"{"type":"exit","exit_code":0}"#);

@@ -31,6 +31,10 @@ fn a_file_becomes_a_text_of_the_same_provider() {
             text("[file omitted: a.pdf]"),
         ),
         (json!({"type": "file", "mediaType": "image/png", "url": url}), text("[image omitted]")),
+        (
+            json!({"type": "guardContent", "guardContent": {"image": {"source": {"bytes": data}}}}),
+            text("[image omitted]"),
+        ),
         (json!({"type": "image_generation_call", "id": "ig_1", "result": data}), text("[image omitted]")),
         (
             json!({"type": "inlineData", "inlineData": {"mimeType": "video/mp4", "data": data}}),
@@ -61,6 +65,7 @@ fn a_result_stays_valid_without_its_files() {
     let url = format!("data:image/png;base64,{}", base64());
     let image = json!({"type": "image", "source": {"type": "base64", "data": data}});
     let inline = json!({"inlineData": {"mimeType": "image/png", "data": data, "displayName": "a"}});
+    let clip = json!({"frames": [{"image_url": url}]});
     let fetched = json!({"content": {"type": "document", "source": {"type": "base64", "data": data}}});
     for (part, at, expected) in [
         (
@@ -83,6 +88,16 @@ fn a_result_stays_valid_without_its_files() {
             "/content/content/source",
             json!({"type": "text", "media_type": "text/plain", "data": "[file omitted]"}),
         ),
+        (
+            json!({"type": "video_read_call_output", "call_id": "a", "output": clip}),
+            "/output",
+            json!("[video omitted]"),
+        ),
+        (
+            json!({"type": "code_interpreter_call", "outputs": [{"type": "image", "url": url}]}),
+            "/outputs/0",
+            json!({"type": "logs", "logs": "[image omitted]"}),
+        ),
         (json!({"type": "tool-read_file", "output": {"png": data}}), "/output/png", json!("[file omitted]")),
     ] {
         let (reduced, _) = without_media(&body(&json!([part]))).unwrap();
@@ -92,6 +107,18 @@ fn a_result_stays_valid_without_its_files() {
     let (reduced, _) =
         without_media(&body(&json!([{"type": "computer_call_output", "output": output}]))).unwrap();
     assert!(reduced.len() < 300 && reduced.contains("data:image/png;base64,iVBOR"), "{reduced}");
+}
+
+#[test]
+fn an_item_is_no_file_because_its_type_names_one() {
+    let kept = json!([
+        {"type": "video_read_call", "call_id": "a", "video_id": "v"},
+        {"type": "video_metadata_call_output", "call_id": "a", "output": {"duration_seconds": 9}},
+        {"type": "output_text", "text": "Yes.", "annotations": [{"type": "file_citation", "file_id": "f"}]},
+        {"type": "additional_tools", "tools": [{"type": "image_generation"}]},
+        {"type": "guardContent", "guardContent": {"text": {"text": "Well?"}}},
+    ]);
+    assert_eq!(media::without_files(&body(&kept)), None);
 }
 
 #[test]
@@ -163,6 +190,7 @@ fn a_long_text_keeps_its_ends_and_its_position() {
 fn many_small_values_become_a_text_in_the_shape_of_the_provider() {
     let rows = json!({"rows": (0..5_000).collect::<Vec<_>>()});
     let commands = vec![json!({"stdout": "ok", "stderr": "", "outcome": {"type": "timeout"}}); 500];
+    let reports = vec![json!({"type": "output_text", "text": "Done."}); 500];
     for (part, at) in [
         (json!({"type": "tool_result", "content": rows}), "/content"),
         (json!({"type": "tool-result", "output": {"type": "json", "value": rows}}), "/output/value"),
@@ -175,6 +203,7 @@ fn many_small_values_become_a_text_in_the_shape_of_the_provider() {
             "/functionResponse/response/output",
         ),
         (json!({"type": "shell_call_output", "output": commands}), "/output/0/stdout"),
+        (json!({"type": "multi_agent_call_output", "output": reports}), "/output/0/text"),
     ] {
         let short = shorten(&part, 140, 10_000);
         let text = short.pointer(at).and_then(Value::as_str).unwrap();

@@ -27,6 +27,8 @@ pub(super) struct PartHead<'a> {
     state: Option<&'a str>,
     has_output: bool,
     pub(super) is_async: bool,
+    /// Who runs a tool of OpenAI Responses that either side can run, as JSON: `"client"` or `"server"`.
+    execution: Option<&'a str>,
     /// Options for the model's provider, in the shape of the AI SDK.
     provider: Option<&'a str>,
     wrapped: Option<&'a str>,
@@ -57,7 +59,7 @@ impl<'a> PartHead<'a> {
     pub(super) fn role(&self) -> Role {
         match &*self.kind {
             "tool_call" | "tool_use" | "tool-call" | "function_call" => Role::Call,
-            "tool_result" | "tool-result" | "function_call_output" => Role::Result,
+            "tool_result" | "tool-result" => Role::Result,
             "function_result" if self.name.has("call_id") => Role::Result,
             // An entry of `tool_calls`. Without the wrapped object, the part is not a call, although it has
             // the same `type`.
@@ -72,14 +74,13 @@ impl<'a> PartHead<'a> {
             | "shell_call"
             | "apply_patch_call"
             | "tool_search_call"
+            | "clock_call"
             | "mcp_approval_request" => Role::Call,
-            "custom_tool_call_output"
-            | "computer_call_output"
-            | "local_shell_call_output"
-            | "shell_call_output"
-            | "apply_patch_call_output"
-            | "tool_search_output"
-            | "mcp_approval_response" => Role::Result,
+            // A `program` or a `multi_agent_call` is no call here, since it may span rounds of the client's
+            // calls. Its output still needs its own ID, or it would resolve one of those.
+            "tool_search_output" | "program_output" | "mcp_approval_response" => Role::Result,
+            other if other.ends_with("_call_output") => Role::Result,
+            other if other.ends_with("_call") && self.execution.is_some() => Role::Call,
             // These refer to a call that is another part of the message.
             "tool-approval-request" | "tool-approval-response" if self.state.is_none() => Role::Plain,
             // A placeholder stands for a call only if it has an id field, even one that is `null`.
@@ -90,6 +91,12 @@ impl<'a> PartHead<'a> {
             other if is_served_result(other) => Role::Result,
             _ => Role::Plain,
         }
+    }
+
+    /// Whether this is the output of a tool that OpenAI runs within one response.
+    pub(super) fn is_hosted_output(&self) -> bool {
+        matches!(&*self.kind, "clock_call_output" | "multi_agent_call_output")
+            || self.kind.ends_with("_call_output") && self.execution == Some(r#""server""#)
     }
 
     /// Whether a part that holds a call also holds its result.
@@ -215,6 +222,7 @@ impl<'de> Visitor<'de> for PartVisitor {
                 }
                 "text" => head.text = Some(raw(&mut map)?),
                 "async" | "async_" => head.is_async = raw(&mut map)? == "true",
+                "execution" => head.execution = Some(raw(&mut map)?),
                 "state" => head.state = Some(raw(&mut map)?),
                 "providerMetadata" | "providerOptions" => head.provider = Some(raw(&mut map)?),
                 "functionCall" | "functionResponse" | "function_call" | "function_response" | "toolUse"

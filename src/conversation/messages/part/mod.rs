@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
 use super::kinds::{
-    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, BROWSER_STATE_RESULT, UNRESOLVED,
+    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, BROWSER_STATE_RESULT, HOSTED, UNRESOLVED,
     WHOLE_SDK_RESULT, is_indivisible, is_of_interface, is_signed,
 };
 
@@ -178,7 +178,8 @@ pub fn inspect_part(json: &str) -> Result<PartFacts, InvalidPart> {
     let kind = PartKind::new(kind).ok_or(InvalidPart::TypeTooLong)?;
     let waits = matches!(role, Role::Call) && is_of_interface(kind.as_str());
     let unresolved = waits.then(|| PartKind::new(&format!("{}{UNRESOLVED}", kind.as_str()))).flatten();
-    let kind = unresolved.unwrap_or(kind);
+    let hosted = head.is_hosted_output().then(|| PartKind::new(&format!("{}{HOSTED}", head.kind))).flatten();
+    let kind = unresolved.or(hosted).unwrap_or(kind);
     if let Role::Plain = role {
         return Ok(PartFacts { kind, tool: ToolRef::None, marker: None });
     }
@@ -318,6 +319,9 @@ mod tests {
             {"type":"shell_call","id":"sh","call_id":"x"}
             {"type":"apply_patch_call","id":"apc","call_id":"x"}
             {"type":"tool_search_call","id":"tsc","call_id":"x"}
+            {"type":"clock_call","id":"clk","call_id":"x"}
+            {"type":"video_metadata_call","id":"vm","call_id":"x","execution":"server"}
+            {"type":"video_read_call","id":"vr","call_id":"x","execution":"client"}
             {"type":"mcp_approval_request","id":"x","name":"f"}
             {"type":"functionCall","functionCall":{"id":"x","name":"f","args":{}}}
             {"type":"functionCall","function_call":{"id":"x","name":"f","args":{}}}
@@ -341,6 +345,11 @@ mod tests {
             {"type":"shell_call_output","call_id":"x"}
             {"type":"apply_patch_call_output","call_id":"x"}
             {"type":"tool_search_output","id":"tso","call_id":"x"}
+            {"type":"clock_call_output","id":"clo","call_id":"x"}
+            {"type":"video_metadata_call_output","call_id":"x"}
+            {"type":"video_read_call_output","call_id":"x","execution":"client"}
+            {"type":"program_output","id":"po","call_id":"x"}
+            {"type":"multi_agent_call_output","call_id":"x"}
             {"type":"mcp_approval_response","id":"own","approval_request_id":"x","approve":true}
             {"type":"functionResponse","functionResponse":{"id":"x","name":"f","response":{"output":1}}}
             {"type":"toolResult","toolResult":{"toolUseId":"x","content":[]}}"#;

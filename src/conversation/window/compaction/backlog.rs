@@ -12,7 +12,7 @@ use crate::messages::side::Side;
 use crate::messages::tool_use::ToolUse;
 use crate::record::history::Events;
 use crate::record::runs::{HistoryError, Summary};
-use crate::window::turns::is_hosted_search_output;
+use crate::window::turns::is_hosted_output;
 use crate::window::view::View;
 
 /// Tokens that a summary input adds to a message, and to a tool call or result.
@@ -213,7 +213,7 @@ impl Backlog {
     ) -> Result<Option<Boundary>, HistoryError> {
         let meta = events.get(seq)?;
         let Some(side) = meta.side() else { return Ok(None) };
-        let side = if is_hosted_search_output(meta) { Side::Assistant } else { side };
+        let side = if is_hosted_output(meta) { Side::Assistant } else { side };
         let is_plain = meta.tool_use() == ToolUse::None;
         let before = self.totals;
         self.totals.live += 1;

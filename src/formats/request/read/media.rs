@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 
+use super::super::block::{Block, MessagePart};
 use super::super::media::{Body, Kind, Media};
 use crate::files::media_type::{Clues, NAME_FIELDS, type_of_extension};
 use crate::json::fields::Object;
+use crate::json::items;
 
 /// Fields that hold a link or base64.
 const CONTENT: [&str; 14] = [
@@ -84,6 +86,19 @@ pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Me
         detail: part.literal(&["detail"]),
         body,
     }
+}
+
+/// The frames and the audio that OpenAI's video tool has read. Each follows a text with its time.
+pub(super) fn video_clip<'a>(clip: &Object<'a>) -> Vec<MessagePart<'a>> {
+    let frames = items(clip.any(&["frames"]).unwrap_or_default()).map(|frame| (Kind::Image, frame));
+    let audio = clip.any(&["audio"]).map(|audio| (Kind::Audio, audio));
+    let timed = |(kind, json): (Kind, &'a str)| {
+        let part = Object::read(json)?;
+        let seconds = part.any(&["timestamp_seconds", "start_seconds"]).unwrap_or("0");
+        let media = Block::Media(Box::new(media(kind, &part)));
+        Some([MessagePart::text(&format!("[at {seconds} s]")), MessagePart::made(media)])
+    };
+    frames.chain(audio).filter_map(timed).flatten().collect()
 }
 
 /// The parameter `charset` of a media type.

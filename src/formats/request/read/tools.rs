@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::super::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served, ToolResult};
+use super::media::video_clip;
 use super::part::Nesting;
 use super::{Message, Reader, Speaker};
 use crate::Format;
@@ -180,6 +181,10 @@ impl<'a> Reader<'a> {
                     "execution-denied" => output = Output::of(value.unwrap_or(DENIED)),
                     _ => {}
                 }
+            }
+            "video_read_call_output" if !is_native && given.is_some_and(|it| it.starts_with('{')) => {
+                output = Output::Pieces(video_clip(&object));
+                list = None;
             }
             "toolResult" => {
                 let mut blocks = items(given.unwrap_or_default());

@@ -20,6 +20,11 @@ use super::super::read::Speaker;
 use crate::Format;
 use crate::json::fields::Object;
 use crate::json::get_field;
+use crate::stored::kind;
+
+/// The calls that OpenAI runs itself, and whose output is a separate item. Its other calls hold their output.
+const WITH_OUTPUT: [&str; 5] =
+    ["program", "clock_call", "multi_agent_call", "video_metadata_call", "video_read_call"];
 
 /// Removes calls without a result, and results without a call. A call may still wait for its result if the
 /// request ends with the client's results, or with output that the provider may continue (`open`).
@@ -32,8 +37,8 @@ pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool, not
     }
     notes.dependencies.forbids_reuse = true;
     if format == Format::OpenaiResponses {
-        // In this format, most such calls have no separate result.
-        remove_others(turns, |_| true);
+        let abandoned = abandoned_items(turns);
+        remove_others(turns, |index| !abandoned.contains(&index));
         return;
     }
     // Google does not pause in one of its own tools.
@@ -48,6 +53,24 @@ pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool, not
             remove_others(run, |index| kept.contains(&index));
         }
     }
+}
+
+/// The positions of the calls in OpenAI Responses that need an output, but have none although the user has
+/// spoken since.
+fn abandoned_items(turns: &mut [Turn<'_>]) -> BTreeSet<usize> {
+    let last_user_turn = turns.iter().rposition(|turn| turn.speaker == Speaker::User).unwrap_or(0);
+    let older = pieces(&mut turns[..last_user_turn]).count();
+    let mut waiting = BTreeMap::new();
+    for (index, piece) in pieces(turns).enumerate() {
+        match &piece.block {
+            Block::Served(Served::Call(id)) if index < older && WITH_OUTPUT.contains(&&*kind(&piece.raw)) => {
+                waiting.insert(id.to_string(), index);
+            }
+            Block::Served(Served::ToolResult(id)) => _ = waiting.remove(&**id),
+            _ => {}
+        }
+    }
+    waiting.into_values().collect()
 }
 
 fn is_results(turn: &Turn<'_>) -> bool {
