@@ -108,7 +108,7 @@ impl<'c> PageWriter<'c> {
         let passages = Query::parse(query).rank(&Vec::from_iter(messages.iter().enumerate().map(text)));
         let candidates = passages.into_iter().map(|passage| {
             let (chat, said) = messages[passage.text];
-            Candidate { chat, said, bytes: passage.bytes }
+            (Candidate { chat, said, bytes: passage.bytes }, Candidate { chat, said, bytes: passage.widened })
         });
         self.page_of(candidates, offset, "No other chat has any of these words.")
     }
@@ -118,7 +118,8 @@ impl<'c> PageWriter<'c> {
         let candidates = self.chats.iter().enumerate().filter_map(|(chat, Chat { messages, .. })| {
             // An assistant's greeting is the same in all chats.
             let said = messages.iter().find(|said| said.is_user).or(messages.first())?;
-            Some(Candidate { chat, said, bytes: 0..said.text.floor_char_boundary(OPENING_BYTES) })
+            let opening = Candidate { chat, said, bytes: 0..said.text.floor_char_boundary(OPENING_BYTES) };
+            Some((opening.clone(), opening))
         });
         self.page_of(candidates, offset, "No other chat was found.")
     }
@@ -146,13 +147,22 @@ impl<'c> PageWriter<'c> {
         )
     }
 
-    fn page_of(&self, candidates: impl Iterator<Item = Candidate<'c>>, offset: usize, if_none: &str) -> Page {
-        let candidates = Vec::from_iter(candidates.skip(offset).take(HITS_MAX + 1));
+    /// Each candidate comes with a widened version. Only the room that is left widens hits, the best first,
+    /// so that none displaces another.
+    fn page_of(
+        &self,
+        candidates: impl Iterator<Item = (Candidate<'c>, Candidate<'c>)>,
+        offset: usize,
+        if_none: &str,
+    ) -> Page {
+        let (candidates, widened): (Vec<_>, Vec<_>) = candidates.skip(offset).take(HITS_MAX + 1).unzip();
         let Some(best) = candidates.first() else {
             return self
                 .page(&[], Some(if offset == 0 { if_none } else { "There are no more hits." }.into()));
         };
-        let mut shown = self.fitting(&candidates);
+        let narrow = self.fitting(&candidates);
+        let with_widened = |count: usize| [&widened[..count], &narrow[count..]].concat();
+        let mut shown = with_widened(most(narrow.len(), |count| self.fits(&with_widened(count))));
         if shown.is_empty() {
             shown.push(self.beginning_of(best, &[]));
         }

@@ -239,3 +239,11 @@ proptest! {
         prop_assert_eq!(read, texts.concat());
     }
 }
+
+#[test]
+fn a_page_with_room_has_the_whole_of_a_short_message() {
+    let told =
+        format!("I called the landlord. {}I get 1,340 euros back.", "We talked on and on. ".repeat(12));
+    let chats = [chat(1, &[&told])];
+    assert!(expanded(&chats, &writer(&chats, 2_000).search("landlord", 0).result, &[]).ends_with(&told));
+}

@@ -7,6 +7,7 @@
 pub mod quotes;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use fastpaca_conversation::{Location, Source, SourceKind, SummaryInputLimits};
 use jiff::Timestamp;
@@ -149,25 +150,36 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
         let texts = Vec::from_iter(searched.messages.iter().map(|message| Text::plain(&message.text)));
         let passages = Query::parse(query).rank(&texts);
         let calls = calls_of(&searched.messages);
-
-        let mut result = HEADING.to_owned();
-        let mut next = offset;
-        for passage in passages.iter().skip(offset) {
-            let message = &searched.messages[passage.text];
-            let start = passage.bytes.start;
-            let section = message.sections.iter().rfind(|(section, _)| *section <= start);
+        let hit = |text: usize, bytes: &Range<usize>| {
+            let message = &searched.messages[text];
+            let section = message.sections.iter().rfind(|(section, _)| *section <= bytes.start);
             let context = section
-                .and_then(|section| Some(context(section, start, calls.get(&(passage.text, section.0))?)));
-            let label = message.hit_label(start, &context.unwrap_or_default());
-            let hit = label + message.text[passage.bytes.clone()].trim_end();
+                .and_then(|section| Some(context(section, bytes.start, calls.get(&(text, section.0))?)));
+            message.hit_label(bytes.start, &context.unwrap_or_default())
+                + message.text[bytes.clone()].trim_end()
+        };
+
+        let mut hits = Vec::new();
+        for passage in passages.iter().skip(offset) {
+            let hit = hit(passage.text, &passage.bytes);
             let fitting = self.fitting(&hit);
-            if fitting.len() < hit.len() && next > offset {
+            if fitting.len() < hit.len() && !hits.is_empty() {
                 break;
             }
             self.tokens_left = self.tokens_left.saturating_sub((self.count)(fitting));
-            result.push_str(fitting);
-            next += 1;
+            hits.push(fitting.to_owned());
         }
+        // Only the room that is left widens hits, so that none displaces another.
+        let narrow = hits.iter_mut().zip(passages.iter().skip(offset));
+        for (shown, passage) in narrow.filter(|(_, passage)| passage.widened != passage.bytes) {
+            let widened = hit(passage.text, &passage.widened);
+            let room = self.tokens_left + (self.count)(shown);
+            let Some(left) = room.checked_sub((self.count)(&widened)) else { break };
+            self.tokens_left = left;
+            *shown = widened;
+        }
+        let next = offset + hits.len();
+        let mut result = HEADING.to_owned() + &hits.concat();
         result.push_str(match (next > offset, offset) {
             (true, _) => "\n\nTo read more of a message, pass its seq and an offset.",
             (false, 0) => "\n\nNo message has any of these words.",
@@ -229,4 +241,29 @@ fn text_of(seq: u64, body: &[u8], converted: &ConvertedTools) -> Option<(String,
     });
     let tool_parts = summary_input.tool_parts();
     Some((summary_input.finish(), tool_parts))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_message_is_whole_unless_that_displaces_a_hit() {
+        let search = |max_tokens| {
+            let message = |seq: u64| {
+                let told =
+                    format!("Landlord {seq} called. {}I get 1,340 euros.", format!("w{seq} ").repeat(80));
+                let body =
+                    format!(r#""role":"user","parts":[{{"type":"text","text":"{told}"}}],"metadata":{{}}"#);
+                Recallable::read(seq, body.as_bytes(), 0, &ConvertedTools::default()).unwrap()
+            };
+            let searched = Searched { messages: vec![message(2), message(1)], ..Searched::default() };
+            let page =
+                Recalled::new(max_tokens, |text: &str| text.len() as u64 / 4).search("landlord", searched, 0);
+            (page.matches("Landlord").count(), page.matches("1,340").count())
+        };
+        let mut pages = Vec::from_iter((FRAME_TOKENS + 60..FRAME_TOKENS + 300).map(search));
+        pages.dedup();
+        assert_eq!(pages, [(1, 0), (1, 1), (2, 0), (2, 1), (2, 2)]);
+    }
 }

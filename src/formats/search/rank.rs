@@ -17,6 +17,8 @@ const PASSAGES_MAX: usize = 256;
 pub(super) const CHUNK_LETTERS: usize = 100;
 /// A character that stands for a syllable costs a model about as much as this many letters.
 const LETTERS_PER_SYLLABLE: usize = 3;
+/// A text of at most this many chunks is short: a page with room to spare shows all of it.
+const SHORT_CHUNKS_MAX: usize = 5;
 /// BM25's `k1`: how soon more occurrences of a word stop raising the score. Passages are about equally long,
 /// so the score ignores their length.
 const SATURATION: f32 = 0.6;
@@ -46,6 +48,8 @@ pub(crate) struct Passage {
     /// The position of the text.
     pub(crate) text: usize,
     pub(crate) bytes: Range<usize>,
+    /// What to show if there is room. In a short text, it adds the neighbouring chunks that no passage has.
+    pub(crate) widened: Range<usize>,
 }
 
 /// A text to rank.
@@ -102,13 +106,17 @@ impl Query {
             let bytes = span(&chunks[text], *new.first()?..*new.last()? + 1);
             let score = score * shares[text];
             shares[text] *= FURTHER_SHARE;
-            Some((Passage { text, bytes }, score))
+            Some((Passage { text, widened: bytes.clone(), bytes }, score))
         };
         let mut passages: Vec<(Passage, f32)> = places.into_iter().filter_map(passage).collect();
         passages.sort_by(|(one, score), (other, other_score)| {
             best_first((one.text, *score), (other.text, *other_score))
         });
-        repetitions_last(passages.into_iter().take(PASSAGES_MAX), texts)
+        let mut passages = repetitions_last(passages.into_iter().take(PASSAGES_MAX), texts);
+        for passage in passages.iter_mut().filter(|it| chunks[it.text].len() <= SHORT_CHUNKS_MAX) {
+            widen(&mut passage.widened, &chunks[passage.text], &mut shown[passage.text]);
+        }
+        passages
     }
 
     /// The passages that score, in order. `chunks` has the ends of each text's chunks.
@@ -223,6 +231,20 @@ fn longest_chunk(text: &str) -> Option<&str> {
 /// A chunk and this many neighbours on each side, among `count` chunks.
 fn around(chunk: usize, neighbours: usize, count: usize) -> Range<usize> {
     chunk.saturating_sub(neighbours)..count.min(chunk + neighbours + 1)
+}
+
+/// Extends `bytes` over the neighbouring chunks that are not `shown`, and marks these as shown.
+fn widen(bytes: &mut Range<usize>, ends: &[usize], shown: &mut [bool]) {
+    let mut first = ends.partition_point(|end| *end <= bytes.start);
+    let mut last = ends.partition_point(|end| *end < bytes.end);
+    let mut claim = |chunk: usize| shown.get_mut(chunk).is_some_and(|it| !mem::replace(it, true));
+    while first > 0 && claim(first - 1) {
+        first -= 1;
+    }
+    while claim(last + 1) {
+        last += 1;
+    }
+    *bytes = span(ends, first..last + 1);
 }
 
 /// The bytes of these chunks.
@@ -398,6 +420,19 @@ mod tests {
         let texts = [&long, "-", "order71, order72 and order73 are open.", "-"];
         assert!(ranked("order7", &texts)[0].contains("was paid"));
         assert_eq!(ranked("order7", &texts[2..])[0], texts[2]);
+    }
+
+    #[test]
+    fn the_widened_passages_of_a_short_text_have_each_of_its_words_once() {
+        for (words, found_at) in [(50, [0, 0]), (90, [0, 0]), (90, [89, 89]), (90, [45, 45]), (90, [0, 89])] {
+            let word = |at| if found_at.contains(&at) { "rent " } else { "word " };
+            let text = String::from_iter((0..words).map(word));
+            let mut passages = Query::parse("rent").rank(&[Text::plain(&text)]);
+            passages.sort_by_key(|passage| passage.bytes.start);
+            assert_eq!(String::from_iter(passages.into_iter().map(|it| &text[it.widened])), text);
+        }
+        let long = format!("rent {}", "word ".repeat(200));
+        assert!(Query::parse("rent").rank(&[Text::plain(&long)]).iter().all(|it| it.widened == it.bytes));
     }
 
     #[test]
