@@ -765,6 +765,9 @@ class OptionalOutcomeKeys(TypedDict, total=False):
     provider_finish_reason: str
     """The finish reason in the provider's own words, such as `max_tokens`."""
 
+    provider_finish_details: Json
+    """The provider's explanation of the finish reason, such as the `stop_details` of Claude's refusal."""
+
     model: str
     """The model's name, as the stream reported it."""
 

@@ -1013,6 +1013,8 @@ export interface Outcome {
   /** Why the model's output ended, such as `stop`, `tool_calls` or `length`. */
   finish_reason?: string;
   provider_finish_reason?: string;
+  /** The provider's explanation of the finish reason, such as the `stop_details` of Claude's refusal. */
+  provider_finish_details?: Record<string, unknown>;
   model?: string;
   usage?: { input_tokens?: number; output_tokens?: number; [field: string]: unknown };
   sources?: { url?: string; title?: string; [field: string]: unknown }[];

@@ -60,6 +60,9 @@ pub(crate) struct ReplyState {
     /// Why the model's output ended, as the provider has named it.
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_finish_reason: Option<String>,
+    /// The provider's explanation of that reason, such as the `stop_details` of Claude's refusal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider_finish_details: Option<Map<String, Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<String>,
     /// The tokens that the provider has counted.

@@ -18,8 +18,8 @@ pub(crate) const REPORT: &str = "reply";
 /// Longer names, codes and titles are shortened.
 pub(super) const NAME_BYTES_MAX: usize = 200;
 const ERROR_BYTES_MAX: usize = 1 << 10;
-/// A larger usage object of a provider is left out.
-const USAGE_BYTES_MAX: usize = 4 << 10;
+/// A larger object of a provider is left out.
+const OBJECT_BYTES_MAX: usize = 4 << 10;
 /// How many objects an error may be wrapped in.
 const WRAPPERS_MAX: usize = 4;
 
@@ -112,6 +112,8 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_finish_reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    provider_finish_details: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) usage: Option<Usage>,
@@ -136,6 +138,12 @@ impl Report {
         }
     }
 
+    /// Takes the object in which the provider explains its finish reason. A refusal may leave no message that
+    /// could hold it.
+    pub(crate) fn set_details(&mut self, details: Option<&str>) {
+        self.provider_finish_details = details.and_then(provider_object);
+    }
+
     /// Takes the name of the model, as JSON.
     pub(crate) fn set_model(&mut self, model: Option<&str>) {
         self.model = model.and_then(|json| shortened(json, NAME_BYTES_MAX)).or(self.model.take());
@@ -146,6 +154,7 @@ impl Report {
     pub(super) fn add(&mut self, next: &Report) {
         self.finish_reason = next.finish_reason;
         self.provider_finish_reason.clone_from(&next.provider_finish_reason);
+        self.provider_finish_details.clone_from(&next.provider_finish_details);
         self.error.clone_from(&next.error);
         self.model = next.model.clone().or(self.model.take());
         self.usage = match (self.usage.take(), &next.usage) {
@@ -158,6 +167,7 @@ impl Report {
     /// Leaves out what may be large, to make room for the message.
     pub(super) fn abridge(&mut self) {
         self.sources = Sources::default();
+        self.provider_finish_details = None;
         self.usage.iter_mut().for_each(|usage| usage.provider = None);
     }
 
@@ -198,9 +208,7 @@ pub(crate) struct Usage {
 impl Usage {
     /// Reads the usage object of a provider, and keeps it.
     pub(crate) fn read(json: &str) -> Usage {
-        let fits = json.len() <= USAGE_BYTES_MAX && is_object(json) && check_json(json.as_bytes(), 0).is_ok();
-        // Remove line breaks, because a reply's outcome, which includes its report, is sent on one line.
-        let provider = fits.then(|| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok()).flatten();
+        let provider = provider_object(json);
         // Claude's compaction is billed, but is not in the totals.
         let iterations = items(field(json, &["iterations"]).unwrap_or_default());
         let compactions = iterations.filter(|it| kind(it) == "compaction").map(Usage::counts);
@@ -242,6 +250,13 @@ impl Usage {
             provider: None,
         }
     }
+}
+
+/// An object of the provider, as a report keeps it. `None` if it is too large or invalid.
+fn provider_object(json: &str) -> Option<Box<RawValue>> {
+    let fits = json.len() <= OBJECT_BYTES_MAX && is_object(json) && check_json(json.as_bytes(), 0).is_ok();
+    // Remove line breaks, because a reply's outcome, which includes its report, is sent on one line.
+    fits.then(|| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok()).flatten()
 }
 
 /// The number at a path such as `details.cached_tokens`, in either of Google's spellings.

@@ -87,6 +87,7 @@ fn a_report_shows_that_a_reply_failed_but_not_the_words_of_its_error() {
     messages["provider_finish_reason"] = json!("OTHER");
     messages["error"] = json!({"type": "overloaded", "code": "529"});
     let mut all = messages.clone();
+    all["provider_finish_details"] = json!({"fallback_credit_token": "secret"});
     all["model"] = json!("secret");
     all["usage"] = json!({"input_tokens": 1});
     all["error"]["message"] = json!("secret");

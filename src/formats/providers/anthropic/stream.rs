@@ -77,6 +77,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         }
     }
     report.set_reason(message.get("stop_reason"));
+    report.set_details(message.get("stop_details"));
     report.set_model(message.get("model"));
     report.usage = message.has("usage").then(|| Usage::read(&message.at("usage").to_string()));
 

@@ -46,6 +46,19 @@ fn an_interruption_is_the_reason_even_without_a_message() {
 }
 
 #[test]
+fn a_refusal_without_a_message_keeps_its_explanation() {
+    let details = json!({"type": "refusal", "category": "cyber", "explanation": "Declined."});
+    let chunks = [
+        json!({"type": "message_start", "message": {"content": [], "stop_details": null}}),
+        json!({"type": "message_delta", "delta": {"stop_reason": "refusal", "stop_details": details}}),
+        json!({"type": "message_stop"}),
+    ];
+    let assembled = completed(ReplyFormat::Of(Format::Anthropic), &chunks);
+    assert!(assembled.messages.is_empty());
+    assert_eq!(value(&assembled.report)["provider_finish_details"], details);
+}
+
+#[test]
 fn errors_of_all_providers_have_the_same_fields() {
     for (error, expected) in [
         (json!("Busy"), json!({"message": "Busy"})),
