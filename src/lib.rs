@@ -24,10 +24,12 @@
 //! journal
 //! logging
 //! config, metrics, trace
+//! tls
+//! text
 //! formats, tokens
 //! conversation
-//! files, guarded_bytes, listener, testing, tls, workers
-//! clock, platform, progress, text, version
+//! files, guarded_bytes, listener, testing, workers
+//! clock, platform, progress, version
 //! ```
 
 pub use fastpaca_conversation as conversation;

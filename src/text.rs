@@ -6,6 +6,13 @@
 
 use std::io::{self, Read, Write};
 
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+
+use crate::formats::request::unmarked_utf16;
+
+/// How many bytes at the start of a text [`Encoding::of`] reads.
+pub(crate) const START_BYTES: usize = 64;
+
 /// Why bytes are not text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotText {
@@ -21,27 +28,23 @@ pub(crate) enum NotText {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Utf8 { mark: usize },
-    Utf16 { mark: usize, big_endian: bool },
+    Utf16 { mark: usize, variant: &'static encoding_rs::Encoding },
 }
 
 impl Encoding {
-    /// Detects the encoding from the first four bytes, or fewer if the text is shorter.
-    pub(crate) fn of(start: &[u8]) -> Encoding {
-        // In UTF-16, the high byte is 0 for ASCII, and up to 6 for Greek, Cyrillic, Hebrew and Arabic. Text
-        // in UTF-8 has no such control characters.
-        let letter = |high: u8, low: u8| match high {
-            0 => low.is_ascii_graphic() || low.is_ascii_whitespace() || low >= 0xa0,
-            _ => high <= 6,
-        };
-        match *start {
-            [0xef, 0xbb, 0xbf, ..] => Encoding::Utf8 { mark: 3 },
-            [0xff, 0xfe, ..] => Encoding::Utf16 { mark: 2, big_endian: false },
-            [0xfe, 0xff, ..] => Encoding::Utf16 { mark: 2, big_endian: true },
-            [a, b, c, d, ..] if letter(b, a) && letter(d, c) => {
-                Encoding::Utf16 { mark: 0, big_endian: false }
-            }
-            [a, b, c, d, ..] if letter(a, b) && letter(c, d) => Encoding::Utf16 { mark: 0, big_endian: true },
-            _ => Encoding::Utf8 { mark: 0 },
+    /// Detects the encoding from the start of a text.
+    pub(crate) fn of(text: &[u8]) -> Encoding {
+        // UTF-16 is recognised by the zeros in its high bytes. Those of accented letters, Greek, Cyrillic,
+        // Hebrew and Arabic are 1 to 6, which text in UTF-8 does not have either, so they count as zeros.
+        let start =
+            Vec::from_iter(text.iter().take(START_BYTES).map(|&byte| if byte <= 6 { 0 } else { byte }));
+        // Two such characters suffice, as in `{"`, since an Asian script after them has too few zeros.
+        let first_two = start.get(..4).filter(|bytes| memchr::memchr_iter(0, bytes).count() == 2);
+        let unmarked = || first_two.and_then(unmarked_utf16).or_else(|| unmarked_utf16(&start));
+        match encoding_rs::Encoding::for_bom(text).or_else(|| Some((unmarked()?, 0))) {
+            Some((variant, mark)) if variant != UTF_8 => Encoding::Utf16 { mark, variant },
+            Some((_, mark)) => Encoding::Utf8 { mark },
+            None => Encoding::Utf8 { mark: 0 },
         }
     }
 }
@@ -56,7 +59,9 @@ pub(crate) fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
                 NotText::Utf8 { line: 1 + memchr::memchr_iter(b'\n', whole).count() as u64 }
             })
         }
-        Encoding::Utf16 { mark, big_endian } => decode_utf16(&bytes[mark..], big_endian, &mut 1),
+        Encoding::Utf16 { mark, variant } => {
+            decode_utf16(&mut variant.new_decoder_without_bom_handling(), &bytes[mark..], true, &mut 1)
+        }
     }
 }
 
@@ -66,34 +71,37 @@ pub(crate) fn with_line_feeds(text: &str) -> String {
 }
 
 /// Copies UTF-16 without a byte-order mark as UTF-8, in bounded memory.
-pub(crate) fn copy_utf16(mut from: impl Read, big_endian: bool, to: &mut impl Write) -> io::Result<()> {
-    const PIECE_BYTES: usize = 64 << 10;
+pub(crate) fn copy_utf16(
+    mut from: impl Read,
+    variant: &'static encoding_rs::Encoding,
+    to: &mut impl Write,
+) -> io::Result<()> {
+    const PIECE_BYTES: u64 = 64 << 10;
+    let mut decoder = variant.new_decoder_without_bom_handling();
     let mut line = 1;
-    let mut piece = Vec::new();
-    while from.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece)? > 0 {
-        // Complete a character whose first half ends the piece.
-        let last_high_byte = piece.get(PIECE_BYTES - 1 - usize::from(big_endian));
-        if matches!(last_high_byte, Some(0xd8..=0xdb)) {
-            from.by_ref().take(2).read_to_end(&mut piece)?;
+    loop {
+        let mut piece = Vec::new();
+        let is_last = from.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? == 0;
+        let text = decode_utf16(&mut decoder, &piece, is_last, &mut line).map_err(io::Error::other)?;
+        to.write_all(text.as_bytes())?;
+        if is_last {
+            return Ok(());
         }
-        to.write_all(decode_utf16(&piece, big_endian, &mut line).map_err(io::Error::other)?.as_bytes())?;
-        piece.clear();
     }
-    Ok(())
 }
 
 /// `line` is the number of the current line, and advances with the text.
-fn decode_utf16(bytes: &[u8], big_endian: bool, line: &mut u64) -> Result<String, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let unit =
-        |pair: &[u8; 2]| if big_endian { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) };
-    let mut text = String::with_capacity(pairs.len());
-    for letter in char::decode_utf16(pairs.iter().map(unit)) {
-        let letter = letter.map_err(|_| NotText::Utf16 { line: *line })?;
-        *line += u64::from(letter == '\n');
-        text.push(letter);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(NotText::Utf16 { line: *line }) }
+fn decode_utf16(
+    decoder: &mut Decoder,
+    piece: &[u8],
+    is_last: bool,
+    line: &mut u64,
+) -> Result<String, NotText> {
+    let bytes_max = decoder.max_utf8_buffer_length_without_replacement(piece.len());
+    let mut text = String::with_capacity(bytes_max.unwrap_or_default());
+    let (result, _) = decoder.decode_to_string_without_replacement(piece, &mut text, is_last);
+    *line += memchr::memchr_iter(b'\n', text.as_bytes()).count() as u64;
+    if result == DecoderResult::InputEmpty { Ok(text) } else { Err(NotText::Utf16 { line: *line }) }
 }
 
 /// Makes untrusted text safe to print within a line: replaces control characters, line breaks, and characters
@@ -132,7 +140,15 @@ mod tests {
         ] {
             assert_eq!(decode(bytes).as_deref(), Ok(TEXT));
         }
-        for text in ["Привет мир\r\n", "Über", "שלום"] {
+        for text in [
+            "Привет мир\r\n",
+            "Über",
+            "שלום",
+            "Ёж идёт домой",
+            "Są już",
+            "Ζάκυνθος",
+            "{\"名前\"は山田太郎です",
+        ] {
             for unit in [u16::to_le_bytes, u16::to_be_bytes] {
                 assert_eq!(decode(utf16(text, unit)).as_deref(), Ok(text));
             }
@@ -140,6 +156,14 @@ mod tests {
         for short in ["", "a", "\u{feff}"] {
             assert_eq!(decode(short.into()).unwrap(), short.trim_start_matches('\u{feff}'));
         }
+    }
+
+    #[test]
+    fn a_character_may_span_two_pieces_of_a_copy() {
+        let text = format!("a{}", "🦙".repeat(20_000));
+        let mut copy = Vec::new();
+        copy_utf16(&utf16(&text, u16::to_be_bytes)[..], encoding_rs::UTF_16BE, &mut copy).unwrap();
+        assert_eq!(copy, text.as_bytes());
     }
 
     #[test]

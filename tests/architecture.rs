@@ -23,11 +23,13 @@ const LAYERS: &[&[&str]] = &[
     &["journal"],
     &["logging"],
     &["config", "metrics", "trace"],
+    &["tls"],
+    &["text"],
     &["formats", "tokens"],
     &["conversation"],
     // `testing` is for unit tests.
-    &["files", "guarded_bytes", "listener", "testing", "tls", "workers"],
-    &["clock", "platform", "progress", "text", "version"],
+    &["files", "guarded_bytes", "listener", "testing", "workers"],
+    &["clock", "platform", "progress", "version"],
 ];
 
 /// Modules that are crates of their own, so that their manifests say what they may use.

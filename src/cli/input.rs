@@ -65,16 +65,16 @@ impl Input {
     fn of(mut source: Box<dyn Source>, spool_dir: &SpoolDir) -> io::Result<Input> {
         let begin = source.stream_position()?;
         let mut first = Vec::new();
-        source.by_ref().take(4).read_to_end(&mut first)?;
+        source.by_ref().take(text::START_BYTES as u64).read_to_end(&mut first)?;
         source.seek(SeekFrom::Start(begin))?;
         let offset = match Encoding::of(&first) {
             Encoding::Utf8 { mark } => begin + mark as u64,
-            Encoding::Utf16 { mark, big_endian } => {
+            Encoding::Utf16 { mark, variant } => {
                 source.seek(SeekFrom::Start(begin + mark as u64))?;
                 // Reading a file must not depend on a writable directory.
                 let memory_bytes_max = if spool_dir.is_writable() { MEMORY_BYTES_MAX } else { usize::MAX };
                 let mut in_utf8 = spool_dir.spool(memory_bytes_max);
-                text::copy_utf16(source, big_endian, &mut in_utf8)?;
+                text::copy_utf16(source, variant, &mut in_utf8)?;
                 source = Box::new(in_utf8);
                 0
             }

@@ -202,7 +202,7 @@ fn may_precede_initial(before: &[u8]) -> bool {
 }
 
 /// Detects UTF-16 without a byte-order mark, in which one byte of each digit, space and line break is zero.
-fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
+pub fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     let mut zeros = [0, 0];
     memchr::memchr_iter(0, bytes).for_each(|at| zeros[at % 2] += 1);
     let [even, odd] = zeros;

@@ -39,6 +39,7 @@ use std::str::Utf8Error;
 use arrange::{Arranged, Arranger, Turn, TurnContent};
 use block::{Block, MessagePart, Served};
 pub use breakpoints::{CacheTtl, Caching, Posted};
+pub use charset::unmarked_utf16;
 pub use losses::Loss;
 pub use note::{Change, Note};
 use out::Out;
