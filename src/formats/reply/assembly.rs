@@ -1,5 +1,6 @@
 //! Turns the chunks of a reply into messages that can be appended, and into its report.
 
+use std::collections::BTreeSet;
 use std::slice;
 
 use serde::de::IgnoredAny;
@@ -166,14 +167,14 @@ impl Assembly<'_> {
             None => vec![self.text_alone(response.chunks.iter().copied())],
         };
         let mut kept = Vec::new();
-        let mut waiting = 0;
+        let mut waiting = BTreeSet::new();
         for mut draft in drafts {
             if !says_something(&mut draft) {
                 continue;
             }
             let mut json = well_formed_json(&draft);
             match self.read(&json) {
-                Ok(message) => waiting += waiting_calls(&message),
+                Ok(message) => track_calls(&message, &mut waiting),
                 Err(_) => {
                     let why = prune(&mut draft, response.stored, |probe| {
                         self.read(&well_formed_json(probe)).map(drop)
@@ -187,7 +188,7 @@ impl Assembly<'_> {
             kept.extend((!draft.is_absent()).then_some(PartialJson::Json(json)));
         }
         // Gemini and OpenAI Responses have no separate finish reason for tool calls.
-        if report.finish_reason == Finish::Stop && waiting > 0 {
+        if report.finish_reason == Finish::Stop && !waiting.is_empty() {
             report.finish_reason = Finish::ToolCalls;
         }
         (kept, report)
@@ -325,14 +326,15 @@ fn invalid_message(why: &str) -> Failure {
     Failure::new("invalid_message", &format!("Invalid output was left out: {why}"))
 }
 
-/// How many more calls than results a message has.
-fn waiting_calls(message: &Message<'_>) -> isize {
-    let weights = message.parts.iter().map(|part| match part.facts.tool {
-        ToolRef::Call(_) => 1,
-        ToolRef::Result(_) => -1,
-        ToolRef::None | ToolRef::Exchange(_) => 0,
-    });
-    weights.sum()
+/// Adds the calls of a message to those that are `waiting` for a result, and removes those that it resolves.
+fn track_calls(message: &Message<'_>, waiting: &mut BTreeSet<Option<u64>>) {
+    for part in &message.parts {
+        match part.facts.tool {
+            ToolRef::Call(id) => _ = waiting.insert(id),
+            ToolRef::Result(id) => _ = waiting.remove(&id),
+            ToolRef::None | ToolRef::Exchange(_) => {}
+        }
+    }
 }
 
 /// The JSON of a message, with lone surrogates replaced: a stream may break off within a surrogate pair.

@@ -59,6 +59,16 @@ fn a_refusal_without_a_message_keeps_its_explanation() {
 }
 
 #[test]
+fn the_output_of_a_providers_tool_resolves_no_call_of_the_client() {
+    let output = json!({"type": "program_output", "id": "po", "call_id": "p", "result": "41"});
+    let call = json!({"type": "function_call", "call_id": "c", "name": "see", "arguments": "{}"});
+    let response = json!({"status": "completed", "output": [output, call]});
+    let chunks = [json!({"type": "response.completed", "response": response})];
+    let assembled = completed(ReplyFormat::Of(Format::OpenaiResponses), &chunks);
+    assert_eq!(value(&assembled.report)["finish_reason"], "tool_calls");
+}
+
+#[test]
 fn errors_of_all_providers_have_the_same_fields() {
     for (error, expected) in [
         (json!("Busy"), json!({"message": "Busy"})),
