@@ -202,6 +202,20 @@ async fn messages_of_every_provider_read_as_a_chat() {
         ),
         (json!({"role": "model", "parts": [{"functionCall": {"name": "find", "args": input}}]}), called),
         (
+            json!({"type": "user_input", "content": [{"type": "image", "mime_type": "image/png", "data": PNG}]}),
+            "[1]",
+        ),
+        (
+            json!({"type": "user_input", "content": [{"type": "video", "mime_type": "video/mp4", "uri": link}]}),
+            &format!("File video/mp4: {link}"),
+        ),
+        (
+            json!({"type": "thought", "signature": "c2ln", "summary": [{"type": "text", "text": "Hm."}]}),
+            "Reasoning",
+        ),
+        (json!({"type": "function_call", "id": "f", "name": "find", "arguments": input}), called),
+        (json!({"type": "function_result", "call_id": "f", "result": "no", "is_error": true}), "Failed no"),
+        (
             json!({"role": "assistant", "parts": [
                 {"type": "tool-find", "toolCallId": "e", "state": "output-available", "input": input, "output": 7},
             ]}),
@@ -283,12 +297,15 @@ async fn a_reply_shows_the_tokens_and_the_duration_that_are_stored() {
     let anthropic = json!({"input_tokens": 976, "cache_read_input_tokens": 1_024, "output_tokens": 85});
     let gemini = json!({"prompt_token_count": 2_000, "cached_content_token_count": 1_024,
         "candidates_token_count": 80, "thoughts_token_count": 5});
+    let interactions = json!({"total_input_tokens": 2_000, "total_cached_tokens": 1_024,
+        "total_output_tokens": 80, "total_thought_tokens": 5});
     let streamed = json!({"input_tokens": 2_000, "cache_read_tokens": 1_024, "output_tokens": 85});
     let steps = |tokens: Value| json!({"window": {"steps": {"count": 2, "span": 1, "tokens": tokens}}});
     let cases = [
         (json!({"usage": chat}), Some(whole)),
         (json!({"usage": anthropic}), Some(whole)),
         (json!({"usage": gemini}), Some(whole)),
+        (json!({"usage": interactions}), Some(whole)),
         (json!({"reply": {"usage": streamed}}), Some(whole)),
         (steps(json!([[900, 0], [1_100, 900]])), Some("2,000 tokens in (900 cached)")),
         (steps(json!([[900, 0], [null, null]])), None),
@@ -307,7 +324,7 @@ async fn a_reply_shows_the_tokens_and_the_duration_that_are_stored() {
 
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     client.post(&id, json!({"event": {"role": "assistant", "content": "Later"}})).await.expect(201);
-    page.until("document.querySelector('.message:last-child .figures')?.innerText.endsWith(' s after #9')")
+    page.until("document.querySelector('.message:last-child .figures')?.innerText.endsWith(' s after #10')")
         .await;
     assert_eq!(page.complaints, [""; 0]);
 }

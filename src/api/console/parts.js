@@ -62,7 +62,8 @@ function read(part) {
   if (type === "step-start" || type === "data-erased") return [];
   if (type === "steering-message" && Array.isArray(part.parts))
     return [{ kind: "other", name: "The user steers", input: gist(part) || json(part.parts) }];
-  if (/thinking|reasoning/.test(type) || part.thought === true) return [{ kind: "reasoning", text: reasoningOf(part) }];
+  if (/thinking|reasoning|^thought$/.test(type) || part.thought === true)
+    return [{ kind: "reasoning", text: reasoningOf(part) }];
   const said = text(part.text, part.refusal);
   if (said !== undefined) return [{ kind: "text", text: said }];
   return (
@@ -86,7 +87,7 @@ function tool(type, part) {
     part.functionResponse ??
     part.function_response ??
     part.toolResult ??
-    (/tool[_-]result$|_call_output$/.test(type) ? part : undefined);
+    (/(tool|function)[_-]result$|_call_output$/.test(type) ? part : undefined);
   if (result) {
     const output =
       result.content ?? result.output?.value ?? result.output ?? result.response ?? result.result ?? result.payload;
@@ -148,6 +149,7 @@ function media(type, part) {
     file.file_url,
     file.fileUri,
     file.file_uri,
+    file.uri,
     file.result,
   );
   if (content === undefined) return undefined;
@@ -156,7 +158,9 @@ function media(type, part) {
   const standard = isInline ? data.replaceAll("-", "+").replaceAll("_", "/") : "";
   const raster = Object.keys(RASTERS).find((name) => RASTERS[name].test(standard));
   if (raster) return [{ kind: "image", src: `data:image/${raster};base64,${standard}` }];
-  const name = text(file.filename, file.name, file.title, file.mediaType, file.mimeType, source?.media_type) ?? type;
+  const name =
+    text(file.filename, file.name, file.title, file.mediaType, file.mimeType, file.mime_type, source?.media_type) ??
+    type;
   return [{ kind: "file", text: `${name}: ${isInline ? sizeOf(data) : content}` }];
 }
 

@@ -4,11 +4,11 @@ import { count, dateOf, seconds } from "./format.js";
 import { stepsOf } from "./steps.js";
 
 // The providers' and frameworks' names for each figure. `Usage::counts` in `formats/reply/report.rs` has the rules.
-const INPUTS = ["prompt_tokens", "input_tokens", "inputTokens.total", "promptTokenCount"];
+const INPUTS = ["prompt_tokens", "input_tokens", "inputTokens.total", "promptTokenCount", "total_input_tokens"];
 /** Anthropic and Bedrock report the cache apart from the other input. */
 const MORE_INPUTS = ["cache_read_input_tokens", "cache_creation_input_tokens", "cacheWriteInputTokens"];
 const OUTPUTS = ["output_tokens", "completion_tokens", "outputTokens.total"];
-const GEMINI_OUTPUTS = ["candidatesTokenCount", "thoughtsTokenCount"];
+const GEMINI_OUTPUTS = ["candidatesTokenCount", "thoughtsTokenCount", "total_output_tokens", "total_thought_tokens"];
 const CACHED = [
   "cache_read_tokens",
   "cache_read_input_tokens",
@@ -18,6 +18,7 @@ const CACHED = [
   "inputTokens.cacheRead",
   "input_token_details.cache_read",
   "cachedContentTokenCount",
+  "total_cached_tokens",
   "prompt_cache_hit_tokens",
   "cached_tokens",
 ];

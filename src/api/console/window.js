@@ -14,7 +14,7 @@ const REQUEST_LINES_MAX = 400;
 const REPLY_SEARCHED_MAX = 100;
 
 /** The formats for which requests can be made. */
-const FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
+const FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"];
 
 export const REASONS = {
   over_limit: "older than the newest messages that the policy keeps",
