@@ -13,6 +13,7 @@ from anthropic import Anthropic
 from anthropic.types import MessageParam
 from google import genai
 from google.genai import types as google
+from google.genai.interactions import Step
 from openai import OpenAI
 from openai.types.chat import ChatCompletionMessageParam
 from openai.types.responses import ResponseInputItemParam
@@ -25,6 +26,7 @@ Ask = Callable[[Json], list[Json]]
 CHAT_MESSAGE = TypeAdapter[Json](ChatCompletionMessageParam)
 RESPONSES_ITEM = TypeAdapter[Json](ResponseInputItemParam)
 CLAUDE_MESSAGE = TypeAdapter[Json](MessageParam)
+INTERACTIONS_STEP = TypeAdapter[Json](Step)
 
 
 def typed(kind: TypeAdapter[Json], messages: list[Json]) -> None:
@@ -71,6 +73,15 @@ def asks(url: str) -> dict[str, Ask]:
         content = (response.candidates or [])[0].content
         return [content.model_dump(mode="json", exclude_none=True)] if content else []
 
+    def interactions(request: Json) -> list[Json]:
+        response: Json = gemini.interactions.create(model="stub", **request)
+        # The package would send a step that fits none of its types, so check what it makes of each.
+        for step in request["input"]:
+            parsed = INTERACTIONS_STEP.validate_python(step)
+            if type(parsed).model_validate(step).model_extra or parsed.type != step["type"]:
+                raise ValueError(f"{step} has an unknown type or field")
+        return [step.model_dump() for step in response.steps]
+
     def converse(request: Json) -> list[Json]:
         response = bedrock.converse(modelId="stub", **decoded(request))
         return [cast(Json, response["output"]["message"])]
@@ -80,6 +91,7 @@ def asks(url: str) -> dict[str, Ask]:
         "openai-responses": openai_responses,
         "anthropic": anthropic,
         "gemini": google_genai,
+        "gemini-interactions": interactions,
         "bedrock": converse,
     }
 
@@ -98,6 +110,8 @@ def user_message(provider: str, text: str) -> Json:
     match provider:
         case "gemini":
             return {"role": "user", "parts": [{"text": text}]}
+        case "gemini-interactions":
+            return {"type": "user_input", "content": [{"type": "text", "text": text}]}
         case "bedrock":
             return {"role": "user", "content": [{"text": text}]}
         case _:
@@ -114,7 +128,7 @@ def calls(messages: list[Json]) -> list[tuple[str, str]]:
             match part:
                 case {"type": "function_call", "call_id": id, "name": name}:
                     found.append((id, name))
-                case {"type": "tool_use", "id": id, "name": name}:
+                case {"type": "tool_use" | "function_call", "id": id, "name": name}:
                     found.append((id, name))
                 case {"toolUse": {"toolUseId": id, "name": name}}:
                     found.append((id, name))
@@ -137,6 +151,8 @@ def results(provider: str, calls: list[tuple[str, str]]) -> list[Json]:
         case "gemini":
             parts = [{"functionResponse": {"name": name, "response": {"result": 41}}} for _, name in calls]
             return [{"role": "user", "parts": parts}]
+        case "gemini-interactions":
+            return [{"type": "function_result", "call_id": id, "name": name, "result": "41"} for id, name in calls]
         case _:
             parts = [{"toolResult": {"toolUseId": id, "content": [{"text": "41"}]}} for id, _ in calls]
             return [{"role": "user", "content": parts}]

@@ -17,6 +17,7 @@ PATHS = {
     r"/responses$": "openai-responses",
     r"/v1/messages$": "anthropic",
     r":generateContent$": "gemini",
+    r"/interactions$": "gemini-interactions",
     r"/converse$": "bedrock",
 }
 SIGNATURE = "c2lnbmF0dXJl"
@@ -64,6 +65,7 @@ class Stub:
             "openai-responses": self.openai_responses,
             "anthropic": self.anthropic,
             "gemini": self.gemini,
+            "gemini-interactions": self.gemini_interactions,
             "bedrock": self.bedrock,
         }
         return make[provider](text, calls)
@@ -130,6 +132,12 @@ class Stub:
         if calls:
             parts[-len(calls)]["thoughtSignature"] = SIGNATURE
         return {"candidates": [{"content": {"role": "model", "parts": parts}, "finishReason": "STOP", "index": 0}]}
+
+    def gemini_interactions(self, text: str, calls: list[str]) -> Json:
+        steps: list[Json] = [{"type": "thought", "signature": SIGNATURE, "summary": [{"type": "text", "text": "Hm."}]}]
+        steps += [{"type": "model_output", "content": [{"type": "text", "text": text}]}] if text else []
+        steps += [{"type": "function_call", "id": call, "name": "look", "arguments": {"at": 1}} for call in calls]
+        return {"id": f"v1_{self.made}", "status": "requires_action" if calls else "completed", "steps": steps}
 
     def bedrock(self, text: str, calls: list[str]) -> Json:
         thought = {"reasoningText": {"text": "Hm.", "signature": SIGNATURE}}

@@ -18,6 +18,7 @@ from anthropic.types import ContentBlock, ContentBlockParam
 from anthropic.types.beta import BetaContentBlock, BetaContentBlockParam
 from check import Server
 from google.genai import types as google
+from google.genai.interactions import Content, Step
 from openai.types.chat import ChatCompletionContentPartParam, ChatCompletionMessageParam
 from openai.types.responses import ResponseInputContentParam, ResponseInputItemParam, ResponseOutputItem
 from pydantic import BaseModel
@@ -25,7 +26,7 @@ from sdks import user_message
 from typing_extensions import get_type_hints, is_typeddict
 
 Json = Any
-FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
+FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"]
 # Values for fields that any text would not satisfy.
 VALUES: dict[str, Json] = {
     "arguments": "{}",
@@ -170,6 +171,26 @@ def gemini() -> Iterator[tuple[Json, list[Json]]]:
         )
 
 
+def interactions() -> Iterator[tuple[Json, list[Json]]]:
+    def built(union: Any) -> dict[str, Json]:
+        """Return a value of each type, without the package's wrapper for those that it does not know."""
+        kinds = {member.model_fields["type"].default: member for member in members(union)}
+        return {kind: build(member) | {"type": kind} for kind, member in kinds.items() if kind != "UNKNOWN"}
+
+    text = {"type": "text", "text": "A"}
+    steps = built(Step)
+    steps["thought"]["signature"] = "AAAA"
+    steps["future_step"] = {"type": "future_step", "detail": {"a": 1}}
+    for kind in ("user_input", "model_output", "system_input"):
+        steps[kind]["content"] = [text]
+    for kind, step in steps.items():
+        stem = kind.removesuffix("_call").removesuffix("_result")
+        said = [steps[f"{stem}_call"], steps[f"{stem}_result"]] if stem != kind else [step]
+        yield step, [*said, steps["model_output"]]
+    for part in built(Content).values():
+        yield part, [{"type": "user_input", "content": [part]}]
+
+
 def bedrock() -> Iterator[tuple[Json, list[Json]]]:
     union: Any = botocore.session.get_session().get_service_model("bedrock-runtime").shape_for("ContentBlock")
     blocks = {key: {key: build_shape(shape, key)} for key, shape in union.members.items()}
@@ -220,7 +241,8 @@ def main() -> None:
     server = Server(sys.argv[1], None)
     count = 0
     faults = 0
-    for provider, cases in zip(FORMATS, [chat(), responses(), anthropic(), gemini(), bedrock()], strict=False):
+    unions = [chat(), responses(), anthropic(), gemini(), interactions(), bedrock()]
+    for provider, cases in zip(FORMATS, unions, strict=False):
         for member, messages in cases:
             count += 1
             for fault in round_trip(server, f"unions-{count}", provider, member, messages):

@@ -8,6 +8,7 @@ import { json } from "node:stream/consumers";
 import { createAnthropic } from "@ai-sdk/anthropic";
 import { createOpenAI } from "@ai-sdk/openai";
 import Anthropic from "@anthropic-ai/sdk";
+import { GoogleGenAI } from "@google/genai";
 import { isStepCount, jsonSchema, streamText, toUIMessageStream } from "ai";
 import { Fastpaca } from "fastpaca";
 import * as adapter from "fastpaca/ai-sdk";
@@ -19,7 +20,7 @@ globalThis.AI_SDK_LOG_WARNINGS = false;
 const SCHEMA = { type: "object", properties: { crate: { type: "string" } }, required: ["crate"] };
 const STATELESS = { store: false, include: ["reasoning.encrypted_content"] };
 
-let fp, connection, anthropic, openai, run;
+let fp, connection, anthropic, openai, google, run;
 
 /** Begins an application with new clients. The process serves one application after another. */
 function begin({ name, url, key, baseURL }) {
@@ -27,6 +28,7 @@ function begin({ name, url, key, baseURL }) {
   connection = { baseURL, apiKey: "none" };
   anthropic = new Anthropic(connection);
   openai = new OpenAI(connection);
+  google = new GoogleGenAI({ apiKey: "none", vertexai: false, httpOptions: { baseUrl: baseURL } });
   run = name === "ai-sdk" ? withAISDK : withPackage;
 }
 
@@ -98,6 +100,19 @@ const FORMATS = {
     calls: ({ tool_calls }) => (tool_calls ?? []).map((call) => [call.id, JSON.parse(call.function.arguments)]),
     results: (results) => results.map(([tool_call_id, content]) => ({ role: "tool", tool_call_id, content })),
   },
+  "gemini-interactions": {
+    tool: (definition) => ({ type: "function", ...definition, parameters: SCHEMA }),
+    user: (text) => ({ type: "user_input", content: [{ type: "text", text }] }),
+    call: (request, turn, signal) =>
+      google.interactions.create(
+        { ...request, generation_config: { max_output_tokens: turn.output_tokens, thinking_summaries: "auto" } },
+        { signal },
+      ),
+    messages: (response) => response.steps,
+    calls: (step) => (step.type === "function_call" ? [[step, step.arguments]] : []),
+    results: (results) =>
+      results.map(([{ id, name }, result]) => ({ type: "function_result", call_id: id, name, result })),
+  },
 };
 
 async function withPackage(turn) {
@@ -127,7 +142,7 @@ async function withPackage(turn) {
     const content = [{ type: "text", text: turn.text }, image];
     await chat.append([{ role: "user", content }], { format: "openai-chat" });
   } else if (!turn.regenerates) {
-    await chat.append({ role: "user", content: marked(turn.text, turn.ttl) });
+    await chat.append(api.user?.(turn.text) ?? { role: "user", content: marked(turn.text, turn.ttl) });
   }
   for (let calls; (calls = (await respond()).flatMap(api.calls)).length > 0;) {
     await chat.append(

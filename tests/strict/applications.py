@@ -24,6 +24,7 @@ from fastpaca import Conversation, Fastpaca
 from fastpaca._data.formats import read_response
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.pydantic_ai import FastpacaHistory
+from google import genai
 from langchain.agents import create_agent
 from langchain.chat_models import init_chat_model
 from langchain_core.messages import HumanMessage, SystemMessage
@@ -35,7 +36,7 @@ from pydantic_ai.models.anthropic import AnthropicModel
 from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModel
 from pydantic_ai.providers.anthropic import AnthropicProvider
 from pydantic_ai.providers.openai import OpenAIProvider
-from tool_calls import calls_in, result_messages, tool_definition
+from tool_calls import calls_in, result_messages, tool_definition, user_message
 from turns import BLOCKING_TOOL, OUTPUT_TOKENS, SUMMARISER, Application, Turn
 
 # No framework may report to its maker.
@@ -47,12 +48,17 @@ os.environ["LANGCHAIN_OPENAI_TCP_KEEPALIVE"] = "0"
 CLAUDES = ["claude-sonnet-5-5", "claude-sonnet-4-6", "claude-sonnet-4-5"]
 GPTS = ["gpt-5.6", "gpt-5.5", "gpt-4.1"]
 GATEWAY = "anthropic/claude-sonnet-4.6"
+GEMINI = "gemini-3.8-flash"
 PIXEL = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8BQDwAEhQGAhKmMIQAAAABJRU5ErkJggg=="
 ENCRYPTED: Any = ["reasoning.encrypted_content"]
 
 
 def format_of(model: str) -> Any:
     return MODELS[model].format
+
+
+def google_client(url: str) -> genai.Client:
+    return genai.Client(api_key="none", vertexai=False, http_options={"base_url": url})
 
 
 def picture(name: str) -> str:
@@ -110,6 +116,10 @@ class InPython:
         """As in a web server, the event loop outlives each turn."""
         return self.resources.enter_context(start_blocking_portal())
 
+    @cached_property
+    def google(self) -> genai.Client:
+        return self.resources.enter_context(google_client(self.url))
+
     def stream(self, turn: Turn, reply: Any, reply_blocking: Any, *arguments: Any, **options: Any) -> None:
         """Runs a turn with an adapter's asynchronous or blocking method for replies."""
         options["reply_options"] = {"if_replying": "stop"} if turn.depot_port else None
@@ -162,6 +172,9 @@ class Python(InPython):
                 return self.openai.responses.create(
                     max_output_tokens=OUTPUT_TOKENS, store=False, include=ENCRYPTED, **request
                 )
+            if format == "gemini-interactions":
+                config: Any = {"max_output_tokens": OUTPUT_TOKENS, "thinking_summaries": "auto"}
+                return self.google.interactions.create(generation_config=config, **request)
             request |= {"stream_options": {"include_usage": True}} if turn.streams else {}
             return self.openai.chat.completions.create(max_completion_tokens=OUTPUT_TOKENS, **request)
 
@@ -177,7 +190,7 @@ class Python(InPython):
             image = {"type": "image_url", "image_url": {"url": f"data:image/png;base64,{turn.image}"}}
             chat.append({"role": "user", "content": [{"type": "text", "text": turn.text}, image]}, format="openai-chat")
         elif not turn.regenerates:
-            chat.append({"role": "user", "content": marked(turn, turn.text, turn.ttl)})
+            chat.append(user_message(format, marked(turn, turn.text, turn.ttl)))
         while calls := calls_in(respond()):
             chat.append(result_messages(format, run_tools(turn, chat, calls)))
 
@@ -186,7 +199,7 @@ class Http(InPython):
     """The Python package without an SDK, for the families of models that no other application calls."""
 
     can_stream = False
-    models = tuple(name for name in MODELS if name not in (*CLAUDES[1:], *GPTS[1:], GATEWAY, SUMMARISER))
+    models = tuple(name for name in MODELS if name not in (*CLAUDES[1:], *GPTS[1:], GATEWAY, GEMINI, SUMMARISER))
 
     def run(self, turn: Turn) -> None:
         setup = turn.setup

@@ -17,7 +17,8 @@ def respond(prompt: Prompt) -> tuple[str, list[tuple[str, dict[str, str]]]]:
     said = " ".join(block.content for block in prompt.blocks)
     if last.kind == "result":
         return f"We have {last.content} in stock.", []
-    if first.kind == "tool" and (prompt.model.is_claude or last.content.startswith("Restock")):
+    uses_tools = prompt.model.is_claude or prompt.model.format == "gemini-interactions"
+    if first.kind == "tool" and (uses_tools or last.content.startswith("Restock")):
         return "", [(first.content.split('"')[1], {"sku": "A-19"})]
     if "What is my name?" not in said:
         return "Everything is in stock.", []

@@ -50,6 +50,7 @@ MODELS = {
         Model("deepseek-v4-pro", "openai-chat", 1.02, None),
         Model("mistral-large-latest", "openai-chat", 1.03, None),
         Model("gemini-3-pro-preview", "gemini", 1.05, None),
+        Model("gemini-3.8-flash", "gemini-interactions", 1.05, "encrypted"),
         Model("us.anthropic.claude-opus-5-5-v1:0", "bedrock", 1.53, "bound"),
         Model("us.anthropic.claude-sonnet-4-5-v1:0", "bedrock", 1.17, "manual", reads_earlier_turns_reasoning=False),
         Model("us.meta.llama4-maverick-17b-instruct-v1:0", "bedrock", 1.01, None),

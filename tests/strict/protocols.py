@@ -41,6 +41,11 @@ def gemini_signature(output: Output) -> str:
     return f"gemini{digest(output.id) * 4}"
 
 
+def thought_of(tokens: int) -> str:
+    """The readable text of reasoning with this many tokens."""
+    return "Let me see. " * (tokens // 5)
+
+
 def require(condition: object, message: str) -> None:
     if not condition:
         raise Rejected("form", message)

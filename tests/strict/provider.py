@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from clouds import Converse, GenerateContent
+from interactions import Interactions
 from prompts import (
     MODELS,
     Bill,
@@ -21,7 +22,7 @@ from prompts import (
     check_thinking,
     count,
 )
-from protocols import Completions, Json, Messages, Output, Responses
+from protocols import Completions, Json, Messages, Output, Responses, thought_of
 
 Protocol = Messages | Completions | Responses | GenerateContent
 PROTOCOLS: dict[str, Protocol] = {
@@ -30,6 +31,7 @@ PROTOCOLS: dict[str, Protocol] = {
     "responses": Responses(),
     "bedrock": Converse(),
     "gemini": GenerateContent(),
+    "interactions": Interactions(),
 }
 
 
@@ -73,7 +75,8 @@ class Provider(ThreadingHTTPServer):
 
     def accept(self, protocol: Protocol, request: Json) -> tuple[Prompt, Bill]:
         self.on_request(request["model"])
-        limit = request.get("max_tokens") or request.get("max_completion_tokens") or request.get("max_output_tokens")
+        limits = request.get("generation_config", request)
+        limit = limits.get("max_tokens") or limits.get("max_completion_tokens") or limits.get("max_output_tokens")
         model = MODELS.get(request["model"]) or Model(request["model"], "openai-chat", ratio=1.1, thinking=None)
         prompt = Prompt(model, [], limit or 0)
         try:
@@ -97,7 +100,7 @@ def output_of(says: Says, prompt: Prompt, bill: Bill) -> Output:
         model.thinking == "manual" and any(b.kind != "image" for b in prompt.blocks[prompt.turn :])
     )
     signature = prompt.sign(says.id, says.thinking_tokens) if thinks and says.thinking_tokens else None
-    thought = "" if model.thinking == "bound" else "Let me see. " * (says.thinking_tokens // 5)
+    thought = "" if model.thinking == "bound" else thought_of(says.thinking_tokens)
     tokens = round(model.ratio * count(says.text + json.dumps(says.calls))) + says.thinking_tokens * bool(thinks)
     return Output(says.id, model.name, signature, thought, says.text, says.calls, tokens, bill)
 
@@ -114,7 +117,7 @@ class Handler(BaseHTTPRequestHandler):
             try:
                 prompt, bill = self.server.accept(protocol, request)
             except Rejected as rejected:
-                if request.get("stream") and isinstance(protocol, Responses) and rejected.rule == "size":
+                if request.get("stream") and isinstance(protocol, Responses | Interactions) and rejected.rule == "size":
                     return self.stream(protocol.failed_chunks(rejected, request["model"]))
                 return self.respond(rejected.status, protocol.error(rejected))
             says = self.server.script(prompt)
@@ -124,6 +127,8 @@ class Handler(BaseHTTPRequestHandler):
             self.stream(protocol.chunks(output, request), output.pieces[:1], says.midway)
             if isinstance(protocol, Completions):
                 self.wfile.write(b"data: [DONE]\n\n")
+            elif isinstance(protocol, Interactions):
+                self.wfile.write(b"event: done\ndata: [DONE]\n\n")
 
     def begin(self, status: int, type: str) -> None:
         self.send_response_only(status)
@@ -139,7 +144,8 @@ class Handler(BaseHTTPRequestHandler):
     def stream(self, chunks: Iterable[Json], words: Iterable[str] = (), midway: Callable[[], object] = str) -> None:
         self.begin(200, "text/event-stream")
         for chunk in chunks:
-            name = f"event: {chunk['type']}\n" if "type" in chunk else ""
+            kind = chunk.get("type") or chunk.get("event_type")
+            name = f"event: {kind}\n" if kind else ""
             data = json.dumps(chunk)
             self.wfile.write(f"{name}data: {data}\n\n".encode())
             if "delta" in data and any(json.dumps(word) in data for word in words):

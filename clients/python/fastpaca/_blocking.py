@@ -12,7 +12,15 @@ from ._data.ids import Id
 from ._endpoints import Client
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
-from ._types import AnthropicRequest, ChatRequest, Format, HandleOptions, RequestOptions, ResponsesRequest
+from ._types import (
+    AnthropicRequest,
+    ChatRequest,
+    Format,
+    HandleOptions,
+    InteractionsRequest,
+    RequestOptions,
+    ResponsesRequest,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -211,6 +219,14 @@ class Fastpaca(Client):
         summarise: Summarise | None = None,
         **options: Unpack[HandleOptions],
     ) -> Conversation[ResponsesRequest]: ...
+    @overload
+    def conversation(
+        self,
+        id: Id,
+        format: Literal["gemini-interactions"],
+        summarise: Summarise | None = None,
+        **options: Unpack[HandleOptions],
+    ) -> Conversation[InteractionsRequest]: ...
     @overload
     def conversation(
         self,

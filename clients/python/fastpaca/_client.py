@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 from ._conversation import AsyncConversation, Summarise
 from ._data.ids import Id
 from ._endpoints import Endpoints
-from ._types import AnthropicRequest, ChatRequest, Format, HandleOptions, ResponsesRequest
+from ._types import AnthropicRequest, ChatRequest, Format, HandleOptions, InteractionsRequest, ResponsesRequest
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -40,6 +40,14 @@ class AsyncFastpaca(Endpoints):
         summarise: Summarise | None = None,
         **options: Unpack[HandleOptions],
     ) -> AsyncConversation[ResponsesRequest]: ...
+    @overload
+    def conversation(
+        self,
+        id: Id,
+        format: Literal["gemini-interactions"],
+        summarise: Summarise | None = None,
+        **options: Unpack[HandleOptions],
+    ) -> AsyncConversation[InteractionsRequest]: ...
     @overload
     def conversation(
         self,

@@ -12,7 +12,7 @@ from typing import Any, Literal, TypedDict
 
 Json = dict[str, Any]
 """A JSON object."""
-Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
+Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"]
 """The message format of a provider's API, or of the AI SDK. Messages and model requests use this format."""
 IfReplying = Literal["reject", "stop", "proceed"]
 QueueState = Literal["awaits_reply", "awaits_results", "due"]
@@ -833,3 +833,12 @@ class ResponsesInstructions(TypedDict, total=False):
 
 class ResponsesRequest(ResponsesInstructions):
     input: Any
+
+
+class InteractionsInstruction(TypedDict, total=False):
+    system_instruction: str
+
+
+class InteractionsRequest(InteractionsInstruction):
+    input: Any
+    store: bool

@@ -35,6 +35,7 @@ def check_page(page, fastpaca, model, monkeypatch, tmp_path, capsys):
         ("FASTPACA_URL", fastpaca.url, "FASTPACA_API_KEY"),
         ("ANTHROPIC_BASE_URL", model.url, "ANTHROPIC_API_KEY"),
         ("OPENAI_BASE_URL", model.url, "OPENAI_API_KEY"),
+        ("GOOGLE_GEMINI_BASE_URL", model.url, "GOOGLE_API_KEY"),
     ]:
         monkeypatch.setenv(name, url)
         monkeypatch.setenv(key, fastpaca.key)

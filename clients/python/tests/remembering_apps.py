@@ -17,6 +17,7 @@ from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession, recall_others_tool
 from fastpaca.pydantic_ai import FastpacaHistory
+from google import genai
 from langchain.agents import create_agent
 from langchain.chat_models import init_chat_model
 from langgraph.checkpoint.memory import InMemorySaver
@@ -83,7 +84,11 @@ class Loop(App):
         tools = [chat.recall_others_tool(), tool_definition(format, "fetch", "Fetches a page.")]
 
         def call(request):
-            request |= {"model": self.model, "tools": tools, "max_tokens": OUTPUT_TOKENS}
+            request |= {"model": self.model, "tools": tools}
+            if format == "gemini-interactions":
+                with genai.Client(api_key="none", vertexai=False, http_options={"base_url": self.url}) as google:
+                    return google.interactions.create(**request)
+            request["max_tokens"] = OUTPUT_TOKENS
             if format == "anthropic":
                 claude = anthropic.Anthropic(base_url=self.url, api_key="none")
                 return claude.messages.create(thinking=THINKING, stream=self.streams, **request)
@@ -210,4 +215,7 @@ def speaking(name):
 
 
 APPS = [Loop, LangChain, LangChainWithSaver, PydanticAI, AgentsSdk]
-OTHER_FORMATS = list(map(speaking, ["gpt-4.1", "gpt-5.6", "gemini-3-pro-preview", "us.anthropic.claude-opus-5-5-v1:0"]))
+OTHER_FORMATS = [
+    speaking(name)
+    for name in ["gpt-4.1", "gpt-5.6", "gemini-3-pro-preview", "gemini-3.8-flash", "us.anthropic.claude-opus-5-5-v1:0"]
+]

@@ -13,6 +13,14 @@ def user(text):
     return {"role": "user", "content": text}
 
 
+def user_input(text):
+    return {"type": "user_input", "content": [{"type": "text", "text": text}]}
+
+
+def model_output(text):
+    return {"type": "model_output", "content": [{"type": "text", "text": text}]}
+
+
 def assistant(text):
     return {"role": "assistant", "content": text}
 

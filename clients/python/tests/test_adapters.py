@@ -289,6 +289,10 @@ def tool_round(format, id):
             {"role": "model", "parts": [{"functionCall": {"name": name, "args": input}}]},
             {"role": "user", "parts": [{"functionResponse": {"name": name, "response": {"result": "edited"}}}]},
         ],
+        "gemini-interactions": [
+            {"type": "function_call", "id": id, "name": name, "arguments": input},
+            {"type": "function_result", "call_id": id, "name": name, "result": [{"type": "text", "text": "edited"}]},
+        ],
     }[format]
 
 
@@ -309,12 +313,12 @@ def test_the_tool_rounds_of_an_import_reach_the_model(create, fastpaca):
     reply = {"id": "a", "role": "assistant", "parts": [part, {"type": "step-start"}, {"type": "text", "text": "So."}]}
     fastpaca.conversation("chat", "ai-sdk").append(user("First?"), reply)
     fastpaca.conversation("chat", "ai-sdk").append(user("Second?"))
-    for format in ("gemini", "bedrock", "anthropic", "openai-responses"):
+    for format in ("gemini", "gemini-interactions", "bedrock", "anthropic", "openai-responses"):
         fastpaca.conversation("chat", format).append(*tool_round(format, format))
     agent = create()
     agent.ask("Third?")
     seen = agent.inputs[-1]
-    assert [role for role, _ in seen[1:]] == f"user call result assistant user {'call result ' * 4} user".split()
+    assert [role for role, _ in seen[1:]] == f"user call result assistant user {'call result ' * 5} user".split()
     assert texts(seen, "result") == [f"{id} edited" for id in texts(seen, "call")]
 
 

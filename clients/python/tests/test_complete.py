@@ -7,7 +7,7 @@ import anthropic
 import httpx2
 import pytest
 from fastpaca import AsyncFastpaca
-from support import assistant, once, user
+from support import assistant, model_output, once, user
 from test_requests import rejection
 
 USAGE = {"input_tokens": 9}
@@ -16,6 +16,7 @@ RESPONSES = {
     "openai-chat": {"choices": [{"message": assistant("Seven")}], "usage": USAGE},
     "openai-responses": {"output": [assistant("Seven")], "usage": USAGE},
     "gemini": {"candidates": [{"content": {"role": "model", "parts": [{"text": "Seven"}]}}], "usageMetadata": USAGE},
+    "gemini-interactions": {"status": "completed", "steps": [model_output("Seven")], "usage": USAGE},
     "bedrock": {"output": {"message": {"role": "assistant", "content": [{"text": "Seven"}]}}, "usage": USAGE},
 }
 LONG = "Long. " * 400
@@ -84,6 +85,20 @@ def test_the_first_rejection_is_raised_unless_a_retry_fails_in_another_way(fastp
     with pytest.raises(type(errors[raised])) as caught:
         chat.reply(lambda: call(chat.request())).wait() if streams else chat.complete(call)
     assert caught.value is errors[raised] and (len(call.requests) > 1) == fallback
+
+
+def test_an_error_event_after_geminis_first_words_fails_the_reply_and_is_not_retried(fastpaca):
+    chat = begun(fastpaca, "gemini-interactions")
+    call = model(
+        [
+            {"event_type": "step.start", "index": 0, "step": model_output("Seven")},
+            {"event_type": "error", "error": {"code": "gateway_timeout", "message": "Deadline expired."}},
+        ]
+    )
+    with pytest.raises(Exception, match="Deadline expired"):
+        chat.reply(lambda: call(chat.request())).wait()
+    *_, stored = chat.events()
+    assert (stored["parts"][0]["text"], stored["metadata"]["interrupted"], len(call.requests)) == ("Seven", "failed", 1)
 
 
 def test_a_stream_is_no_response(fastpaca):

@@ -65,6 +65,7 @@ def test_an_sdk_object_comes_back_in_the_next_request(fp):
         ("openai-chat", "messages", [{"role": "system", "content": "Be brief.\n\nEarlier."}, user("a")]),
         ("openai-responses", "instructions", "Be brief."),
         ("gemini", "config", {"system_instruction": {"parts": [{"text": "Be brief."}, {"text": "Earlier."}]}}),
+        ("gemini-interactions", "system_instruction", "Be brief.\n\nEarlier."),
         ("bedrock", "system", [{"text": "Be brief."}, {"text": "Earlier."}]),
     ],
 )

@@ -46,6 +46,10 @@ def tool_round(format, results, *said):
         calls = [{"type": "tool-call", "input": {}, **part} for part, _ in parts]
         answers = [{"type": "tool-result", "output": output, **part} for part, output in parts]
         return [{"role": "assistant", "content": calls}, {"role": "tool", "content": answers}]
+    if format == "gemini-interactions":
+        calls = [{"type": "function_call", "id": id, "name": "pay", "arguments": {}} for id in ids]
+        answers = [{"type": "function_result", "call_id": id, "name": "pay", "result": text} for id, text in pairs]
+        return [{"type": "thought", "signature": "c2ln"}, *calls, *answers]
     words = [{"text": text} for text in said]
     if format == "gemini":
         calls = [{"functionCall": {"name": "pay", "args": {}}} for _ in ids]
@@ -78,7 +82,7 @@ async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastp
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize("hook", ["processor", "in_place"])
 async def test_a_mask_of_an_appended_result_outlasts_its_request(fastpaca, world, hook, follows):
-    for format in ("openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini"):
+    for format in ("openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini", "gemini-interactions"):
         chat = fastpaca.conversation(format, format, token_budget=100_000)
         chat.append(user("Pay."), format="openai-chat")
         chat.append(tool_round(format, ["Paid.", "Card secret1"]))

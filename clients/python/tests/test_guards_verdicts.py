@@ -118,6 +118,7 @@ PICTURES = {
     "anthropic": {"type": "image", "source": {"type": "base64", "media_type": "image/gif", "data": GIF}},
     "ai-sdk": {"type": "image", "image": GIF, "mediaType": "image/gif"},
     "gemini": {"inlineData": {"mimeType": "image/gif", "data": GIF}},
+    "gemini-interactions": {"type": "image", "mime_type": "image/gif", "data": GIF},
     "bedrock": {"image": {"format": "gif", "source": {"bytes": GIF}}},
 }
 
@@ -125,6 +126,8 @@ PICTURES = {
 def with_picture(format, *said):
     kind = {"openai-responses": {"type": "input_text"}, "gemini": {}, "bedrock": {}}.get(format, {"type": "text"})
     first, last = (kind | {"text": text} for text in said)
+    if format == "gemini-interactions":
+        return {"type": "user_input", "content": [first, PICTURES[format], last]}
     name = {"name": "ada"} if format == "openai-chat" else {}
     return {"role": "user", "parts" if format == "gemini" else "content": [first, PICTURES[format], last], **name}
 

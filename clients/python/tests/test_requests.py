@@ -1,11 +1,13 @@
 """What a handle does around a model call: receipts, overflows, cache breakpoints and recall."""
 
 import json
+from typing import get_args
 
 import anthropic
 import httpx2
 import openai
 import pytest
+from fastpaca import Format
 from support import assistant, user
 from test_replies import anthropic_chunks, responses_chunks, server_sent_events
 
@@ -165,7 +167,7 @@ def test_a_receipt_changes_if_the_shape_of_the_system_prompt_does(fastpaca, poli
             assert shapes.setdefault(chat._inner._requests.newest.split(".")[0], is_joined) == is_joined
 
 
-@pytest.mark.parametrize("format", ["anthropic", "openai-chat", "openai-responses", "gemini", "bedrock", "ai-sdk"])
+@pytest.mark.parametrize("format", get_args(Format))
 def test_the_server_recognises_the_recall_tool(fastpaca, format):
     chat = long_chat(fastpaca)
     options = {"format": format, "context_tokens": 3_000}

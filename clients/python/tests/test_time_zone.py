@@ -5,7 +5,7 @@ from datetime import datetime, timezone
 
 import pytest
 from fastpaca._data import times
-from support import LAST_N, assistant, user
+from support import LAST_N, assistant, model_output, user, user_input
 
 LINE = r"\[Sent \w+ \d{4}-\d\d-\d\d \d\d:\d\d \+05:30\]\n"
 
@@ -49,6 +49,13 @@ def test_only_the_model_reads_the_time_of_a_user_message(fp):
     assert re.fullmatch(LINE + r"Tomorrow\?", first["content"]) and rest == messages[1:]
     assert chat.messages() == messages and messages[0] == user("Tomorrow?")
     assert ["created_at" in event for event in chat.events()] == [True, False, False]
+
+
+def test_of_geminis_steps_only_the_users_input_is_timed(fastpaca):
+    chat = fastpaca.conversation("chat", "gemini-interactions", time_zone="Asia/Kolkata")
+    chat.append(user_input("Today?"), model_output("No."), user_input("Tomorrow?"))
+    assert ["created_at" in event for event in chat.events()] == [True, False, True]
+    assert re.match(LINE, chat.request()["input"][-1]["content"][0]["text"])
 
 
 def test_a_sync_dates_only_its_new_last_message(fastpaca):

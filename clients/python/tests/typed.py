@@ -5,6 +5,7 @@ from typing import assert_type
 import anthropic
 import openai
 from fastpaca import AsyncFastpaca, Fastpaca
+from google import genai
 
 
 def misspelled(fp: Fastpaca) -> None:
@@ -22,6 +23,12 @@ def responses(fp: Fastpaca, claude: anthropic.Anthropic, gpt: openai.OpenAI) -> 
     assert_type(message, anthropic.types.Message)
     completion = gpt.chat.completions.create(model="m", **fp.conversation("chat", "openai-chat").request())
     assert_type(completion, openai.types.chat.ChatCompletion)
+
+
+def interactions(fp: Fastpaca, google: genai.Client) -> None:
+    request = fp.conversation("chat", "gemini-interactions").request()
+    google.interactions.create(model="m", **request)
+    request["contents"]  # type: ignore[typeddict-item]
 
 
 async def asynchronous(fp: AsyncFastpaca, gpt: openai.AsyncOpenAI) -> None:

@@ -1,7 +1,8 @@
 // The types of the HTTP API's requests and responses. Fields have the same names as in the API.
 
 /** The message format of a provider's API or of an SDK. */
-export type Format = "openai-chat" | "openai-responses" | "anthropic" | "gemini" | "bedrock" | "ai-sdk";
+export type Format =
+  "openai-chat" | "openai-responses" | "anthropic" | "gemini" | "gemini-interactions" | "bedrock" | "ai-sdk";
 /**
  * The format of a reply's chunks: a provider's stream, plain strings (`text`), or JSON that is only relayed to readers
  * (`json`).
@@ -217,6 +218,7 @@ interface RequestFields {
   "openai-responses": { instructions?: string; input: any[] };
   anthropic: { system?: any; messages: any[] };
   gemini: { config?: { systemInstruction: any }; contents: any[] };
+  "gemini-interactions": { system_instruction?: string; input: any[]; store: false };
   bedrock: { system?: any[]; messages: any[] };
   "ai-sdk": { system?: any; messages: any[] };
 }

@@ -137,6 +137,7 @@ test("summaries are written in the background, and reach every format with the i
     "openai-responses": (request) => [request.instructions, request.input[0]],
     anthropic: (request) => request.system,
     gemini: (request) => request.config.systemInstruction,
+    "gemini-interactions": (request) => request.system_instruction,
     bedrock: (request) => request.system,
     "ai-sdk": (request) => request.system,
   };

@@ -22,6 +22,7 @@ for (const [format, response] of Object.entries({
   "openai-chat": { choices: [{ message: assistant("Seven") }], usage },
   "openai-responses": { output: [assistant("Seven")], usage },
   gemini: { candidates: [{ content: { role: "model", parts: [{ text: "Seven" }] } }], usageMetadata: usage },
+  "gemini-interactions": { steps: [{ type: "model_output", content: [{ type: "text", text: "Seven" }] }], usage },
   bedrock: { output: { message: { role: "assistant", content: [{ text: "Seven" }] } }, usage },
 })) {
   test(`complete warns of a retry, and appends the response with its receipt and usage: ${format}`, async (t) => {

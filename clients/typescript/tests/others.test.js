@@ -32,6 +32,10 @@ const ROUNDS = {
     { role: "model", parts: [{ functionCall: { name, args: {} } }] },
     { role: "user", parts: [{ functionResponse: { name, response: { content } } }] },
   ],
+  "gemini-interactions": (name, id, result) => [
+    { type: "function_call", id, name, arguments: {} },
+    { type: "function_result", call_id: id, name, result },
+  ],
   bedrock: (name, toolUseId, text) => [
     assistant([{ toolUse: { toolUseId, name, input: {} } }]),
     user([{ toolResult: { toolUseId, content: [{ text }] } }]),

@@ -6,6 +6,7 @@ import { after, test } from "node:test";
 
 import { Chat as Page } from "@ai-sdk/react";
 import Anthropic from "@anthropic-ai/sdk";
+import { GoogleGenAI, type Interactions } from "@google/genai";
 import {
   createUIMessageStreamResponse,
   DefaultChatTransport,
@@ -28,6 +29,7 @@ after(() => fp.close());
 
 const gpt = new OpenAI();
 const claude = new Anthropic();
+const google = new GoogleGenAI({});
 const model = "m";
 const instructions = "Be brief.";
 const schema = { type: "object" as const, properties: { sku: { type: "string" } } };
@@ -85,18 +87,29 @@ const steps = {
     if (call?.type === "tool_use")
       await chat.append({ role: "user", content: [{ type: "tool_result", tool_use_id: call.id, content: RESULT }] });
   },
+
+  async "gemini-interactions"(chat: Chat, isStreamed: boolean) {
+    const tools: Interactions.Tool[] = [{ type: "function", name: "stock", parameters: schema }];
+    const request = { model, tools, ...(await chat.request<"gemini-interactions">({ instructions, tools })) };
+    if (isStreamed)
+      await (await chat.reply((signal) => google.interactions.create({ ...request, stream: true }, { signal }))).wait();
+    else await google.interactions.create(request).then(({ steps, usage }) => chat.append(steps, { usage }));
+    const call = (await chat.messages<Interactions.Step>()).at(-1);
+    if (call?.type === "function_call")
+      await chat.append({ type: "function_result", call_id: call.id, name: call.name, result: RESULT });
+  },
 };
 
 /** The last request has the instructions and the first turn, in order. */
 function assertHasFirstTurn(): void {
-  const { instructions: own, system, input, messages } = requests.at(-1);
+  const { instructions: own, system, system_instruction, input, messages } = requests.at(-1);
   assert.match(
-    JSON.stringify([own, system, input, messages]),
+    JSON.stringify([own, system, system_instruction, input, messages]),
     new RegExp([instructions, "How many", INPUT.sku, RESULT, REPLY, "Thanks"].join(".*")),
   );
 }
 
-for (const format of ["openai-responses", "openai-chat", "anthropic"] as const) {
+for (const format of ["openai-responses", "openai-chat", "anthropic", "gemini-interactions"] as const) {
   for (const isStreamed of [false, true]) {
     test(`a turn with a tool reaches the next request: ${format}, ${isStreamed ? "streamed" : "whole"}`, async () => {
       const chat = fp.conversation(crypto.randomUUID(), { format, context_tokens: 8_000 });

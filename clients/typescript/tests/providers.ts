@@ -1,4 +1,4 @@
-// A model on loopback, behind the APIs of OpenAI and Anthropic. Their SDKs find it through the environment.
+// A model on loopback, behind the APIs of OpenAI, Anthropic and Gemini. Their SDKs find it through the environment.
 // It calls the first tool that it is offered, unless the request has a result already. Otherwise it says `REPLY`.
 
 import { once } from "node:events";
@@ -124,10 +124,32 @@ function messages(id: string, tool?: string): Written {
   };
 }
 
+function interactions(id: string, tool?: string): Written {
+  const step = tool
+    ? { type: "function_call", id: `call_${id}`, name: tool, arguments: INPUT }
+    : { type: "model_output", content: [{ type: "text", text: REPLY }] };
+  const usage = { total_input_tokens: BILL, total_output_tokens: 4 };
+  const interaction = { id, status: tool ? "requires_action" : "completed", usage };
+  const deltas = tool ? [] : PIECES.map((text) => ({ type: "text", text }));
+  return {
+    whole: { ...interaction, steps: [step] },
+    chunks: [
+      { event_type: "interaction.created", interaction: { id, status: "in_progress" } },
+      { event_type: "step.start", index: 0, step: tool ? step : { type: step.type } },
+      ...deltas.map((delta) => ({ event_type: "step.delta", index: 0, delta })),
+      { event_type: "step.stop", index: 0 },
+      { event_type: "interaction.completed", interaction },
+    ],
+  };
+}
+
+const RESULT = /function_call_output|function_result|tool_call_id|tool_result/;
+const ROUTES = { responses, completions, messages, interactions };
+
 const server = createServer(async (request, response) => {
   const body: any = await json(request);
-  const [tool] = /function_call_output|tool_call_id|tool_result/.test(JSON.stringify(body)) ? [] : (body.tools ?? []);
-  const write = body.input ? responses : request.url!.includes("completions") ? completions : messages;
+  const [tool] = RESULT.test(JSON.stringify(body)) ? [] : (body.tools ?? []);
+  const write = Object.entries(ROUTES).find(([route]) => request.url!.includes(route))![1];
   const { whole, chunks } = write(String(requests.push(body)), tool?.name ?? tool?.function.name);
   const events = chunks.map(
     (chunk) => `${chunk.type ? `event: ${chunk.type}\n` : ""}data: ${JSON.stringify(chunk)}\n\n`,
@@ -144,6 +166,8 @@ Object.assign(process.env, {
   OPENAI_API_KEY: "none",
   ANTHROPIC_BASE_URL: url,
   ANTHROPIC_API_KEY: "none",
+  GOOGLE_GEMINI_BASE_URL: url,
+  GOOGLE_API_KEY: "none",
 });
 
 // The AI SDK's default providers have read the environment already.

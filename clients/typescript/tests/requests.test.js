@@ -236,7 +236,7 @@ test("a synced list's system prompt reaches the model, and its breakpoints count
 
 test("the recall tool finds what a cut has dropped", async () => {
   const chat = await long({ context_tokens: 3_000 });
-  for (const format of ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock"]) {
+  for (const format of ["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock"]) {
     const request = JSON.stringify(await chat.request({ format, tools: [chat.recallTool({ format })] }));
     assert.deepEqual([/recall_conversation/.test(request), /Message 7\./.test(request)], [true, false], format);
   }

@@ -25,6 +25,15 @@ test("a user message gets the offset that its zone has at that moment", async (t
   }
 });
 
+test("of Gemini's steps, only the user's input is timed", async () => {
+  const chat = chatIn("Asia/Kolkata", { format: "gemini-interactions" });
+  await chat.append(["user_input", "model_output"].map((type) => ({ type, content: [{ type: "text", text: "Hi" }] })));
+  assert.deepEqual(
+    (await datesIn(chat)).map((date) => date?.slice(-6)),
+    ["+05:30", undefined],
+  );
+});
+
 test("a message's own date in UTC is converted to the user's zone", async () => {
   const local = "2027-03-26T20:00:05-07:00";
   const at = new Date(local);

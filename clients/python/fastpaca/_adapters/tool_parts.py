@@ -19,6 +19,7 @@ RESULTS = (
     "tool_result",
     "toolResult",
     "functionResponse",
+    "function_result",
     "function_call_output",
     "custom_tool_call_output",
 )
@@ -161,6 +162,7 @@ def with_text(result: Json, text: str, is_mask: bool) -> Json:
     contents: dict[str, Json] = {
         "tool-result": {"output": {"type": "content", "value": blocks} if files else output},
         "tool_result": {"content": blocks if files else text},
+        "function_result": {"result": blocks if files else text},
         "toolResult": {"content": [{"text": text}, *files]},
         "functionResponse": {"response": {"error" if failed else "output": text}},
     }

@@ -152,6 +152,8 @@ def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
     if format == "gemini" and field(response, "candidates", "prompt_feedback", "promptFeedback") is not None:
         contents = [field(candidate, "content") for candidate in (field(response, "candidates") or [])[:1]]
         return [content for content in contents if field(content, "parts")], usage
+    if format == "gemini-interactions" and field(response, "steps", "status") is not None:
+        return list(field(response, "steps") or []), usage
     raise TypeError(
         f"expected a whole response in the format {format!r}, but got {response!r:.80}. Streams need reply()."
     )

@@ -17,6 +17,8 @@ APPLICATIONS_ITEMS = (
     "apply_patch_call_output",
     "mcp_approval_response",
 )
+# The steps of Gemini's Interactions API that come from the application. Steps have no role.
+APPLICATIONS_STEPS = ("user_input", "system_input", "function_result")
 
 
 def annotated(given: Any, pin: bool, usage: Any) -> Any:
@@ -63,9 +65,21 @@ def is_models(message: Json) -> bool:
         return message["role"] in ("assistant", "model")
     # A tool output of OpenAI Responses has no role. It is part of the model's response if the provider ran the tool, as
     # shown by `execution` or, without that field, by the presence of an ID.
-    if kind.endswith("_output") and kind not in APPLICATIONS_ITEMS:
+    if is_tool_output(kind) and kind not in APPLICATIONS_ITEMS:
         return bool(message["execution"] == "server" if message.get("execution") else message.get("id"))
-    return kind not in APPLICATIONS_ITEMS
+    return kind not in APPLICATIONS_ITEMS + APPLICATIONS_STEPS
+
+
+def is_tool_output(kind: str) -> bool:
+    """Whether an item's type names a tool's output in OpenAI Responses. Gemini's `model_output` is a reply."""
+    return kind.endswith("_output") and kind != "model_output"
+
+
+def has_user_role(message: Json) -> bool:
+    """Whether a message has the user's role. Gemini may omit that role, and its Interactions API has a type instead."""
+    if role := message.get("role"):
+        return str(role).lower() in ("user", "human")
+    return "parts" in message or message.get("type") == "user_input"
 
 
 def is_marker(message: Json) -> bool:
@@ -88,7 +102,8 @@ def has_result(message: Any) -> bool:
         return is_typed or is_named or str(field(part, "state")).startswith("output-")
 
     parts = field(message, "parts") or field(message, "content")
-    is_whole = field(message, "role") == "tool" or str(field(message, "type")).endswith("_output")
+    kind = str(field(message, "type"))
+    is_whole = field(message, "role") == "tool" or is_tool_output(kind) or kind == "function_result"
     return is_whole or (isinstance(parts, list) and any(map(is_result, parts)))
 
 

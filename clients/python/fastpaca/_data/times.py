@@ -14,7 +14,7 @@ from datetime import datetime, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo
 
 from .._types import Json
-from .messages import has_result, with_metadata
+from .messages import has_result, has_user_role, with_metadata
 
 # The English names of the weekdays. `strftime` is avoided, because it would use the language of the process's locale.
 WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
@@ -83,13 +83,8 @@ def as_local(date: object, zone: tzinfo) -> object:
 
 
 def is_from_user(message: Json) -> bool:
-    """Whether a message has the user's role, and contains no tool result.
-
-    Several formats give tool results the role `user`. A Gemini message without a role counts as the user's.
-    """
-    role = message.get("role")
-    has_user_role = str(role).lower() in ("user", "human") if role else "parts" in message
-    return has_user_role and not has_result(message)
+    """Whether the user wrote a message. That excludes tool results, which have the role `user` in several formats."""
+    return has_user_role(message) and not has_result(message)
 
 
 def line_of(event: Json) -> str | None:

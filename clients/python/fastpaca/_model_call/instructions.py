@@ -78,6 +78,8 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
         request["instructions"] = text_of(instructions)
     elif format == "gemini":
         request.setdefault("systemInstruction", {"parts": []})["parts"].insert(0, {"text": text_of(instructions)})
+    elif format == "gemini-interactions":
+        request["system_instruction"] = joined(text_of(instructions), request.get("system_instruction"), format, False)
     elif format == "openai-chat":
         # Merge the instructions into the first system message, because many chat templates accept only one.
         messages = request["messages"]

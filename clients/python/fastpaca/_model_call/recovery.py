@@ -39,8 +39,15 @@ FAILED_PROBES_MAX = 2
 # The names of the functions that read a response's body in the libraries `httpx` and `requests`. They are looked for in
 # tracebacks.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
-# The chunk types that OpenAI Responses sends before any output, even if the stream then fails.
-PRELUDE = ("response.queued", "response.created", "response.in_progress")
+# The chunk types that OpenAI Responses and Gemini's Interactions API send before any output, even if the stream then
+# fails.
+PRELUDE = (
+    "response.queued",
+    "response.created",
+    "response.in_progress",
+    "interaction.created",
+    "interaction.status_update",
+)
 # Recognises the body of an HTTP request to a model, which always contains one of these JSON fields.
 MODEL_CALL = re.compile(rb'"(messages|input|inputs|contents|prompt|role)"')
 
@@ -351,4 +358,20 @@ def body_of(error: BaseException) -> object:
 
 
 def is_output(chunk: Any) -> bool:
-    return field(chunk, "type") not in PRELUDE
+    return field(chunk, "type", "event_type") not in PRELUDE
+
+
+class StreamError(Exception):
+    """An error that a provider has reported inside its stream."""
+
+    def __init__(self, message: str, code: str | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+        self.body = {"error": {"code": code, "message": message}}
+
+
+def raise_if_error(event: Any) -> None:
+    """Raises an `error` event of Gemini's Interactions API. Google's SDK only yields it, whereas other SDKs raise."""
+    if field(event, "event_type") == "error":
+        error = field(event, "error")
+        raise StreamError(field(error, "message") or "The stream has failed.", field(error, "code"))

@@ -10,7 +10,7 @@ from typing import Any
 from .._data.messages import messages_of
 
 # Matches a field or type name that identifies a tool result in one of the providers' formats.
-RESULT = re.compile(r"tool_call_id|tool_use_id|_call_output|functionResponse|function_response|toolResult")
+RESULT = re.compile(r"tool_call_id|tool_use_id|_call_output|functionResponse|function_(response|result)|toolResult")
 
 
 class GivenRequest:

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .._data.cache import clone
-from .._data.messages import messages_of
+from .._data.messages import has_user_role, messages_of
 from .._http import log
 from .._runtime import setting
 from .._types import Json
@@ -34,6 +34,7 @@ UNAVAILABLE = "[not available at the moment]"
 # The fields in which the formats store a tool call's ID, and a tool result's content.
 IDS = ("call_id", "tool_call_id", "tool_use_id", "toolUseId", "toolCallId", "id")
 CONTENTS = ("text", "content", "output", "response", "value", "json", "result")
+RESULT_TYPES = ("tool_result", "tool-result", "function_call_output", "function_result")
 
 # Whether the running code would pass a result of `recall_other_chats` directly to a model. The model would then receive
 # only the reference in that result, instead of the excerpts of other chats.
@@ -207,7 +208,7 @@ def in_json(messages: list[Json]) -> Iterator[Place]:
     tools: dict[object, object] = {}
     for message in messages:
         key = "parts" if "parts" in message else "content"
-        if message.get("role") == "user" and key in message:
+        if has_user_role(message) and key in message:
             yield Place(message, key, is_result=False)
         for part in with_parts(message, message.get(key)):
             if part.get("type") in ("function", "function_call", "tool_use") or "toolUse" in part:
@@ -228,7 +229,7 @@ def in_request(request: Json) -> Iterator[Place]:
 
 
 def result_in(part: Json) -> Json | None:
-    is_result = part.get("type") in ("tool_result", "tool-result", "function_call_output") or "tool_call_id" in part
+    is_result = part.get("type") in RESULT_TYPES or "tool_call_id" in part
     return part if is_result else part.get("toolResult") or part.get("functionResponse")
 
 

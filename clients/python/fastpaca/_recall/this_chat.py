@@ -56,6 +56,7 @@ def definition(format: Format | None, tool: Tool) -> Json:
         # Turn off strict mode, the default of OpenAI Responses, because a strict schema cannot have optional arguments.
         "openai-responses": {"type": "function", **function, "strict": False},
         "gemini": {"functionDeclarations": [function]},
+        "gemini-interactions": {"type": "function", **function},
         "bedrock": {"toolSpec": named | {"inputSchema": {"json": schema}}},
         "ai-sdk": named | {"inputSchema": schema},
     }

@@ -19,13 +19,19 @@ export function withMetadata(messages: readonly any[], { pin, usage, receipt }: 
 
 /**
  * Whether the model wrote a message. A message without a role is judged by its `type`: items of OpenAI's Responses API
- * may have only a type, and Gemini's user messages may have neither a role nor a type.
+ * and steps of Gemini's Interactions API have only a type, and Gemini's user messages may have neither.
  */
 export function isFromModel(message: object): boolean {
   const { role, type } = Object(message);
   return role
     ? /^(assistant|model|ai|bot|gpt)$/i.test(role)
-    : typeof type === "string" && !/_(output|response)$/.test(type);
+    : typeof type === "string" && !isResultType(type) && !/_response$|^(user|system)_input$/.test(type);
+}
+
+/** Whether a message has the user's role. Gemini may omit that role, and its Interactions API has a type instead. */
+export function hasUserRole(message: object): boolean {
+  const { role, type } = Object(message);
+  return role ? /^(user|human)$/i.test(role) : "parts" in message || type === "user_input";
 }
 
 /** Whether a message, in any provider's format, contains a tool result. */
@@ -33,5 +39,10 @@ export function hasResult(message: object | undefined): boolean {
   const { role, type, content, parts = content } = Object(message);
   const isResult = (part: any) =>
     /^tool[-_]result$/.test(part?.type) || /^output-/.test(part?.state) || part?.toolResult || part?.functionResponse;
-  return role === "tool" || String(type).endsWith("_output") || (Array.isArray(parts) && parts.some(isResult));
+  return role === "tool" || isResultType(String(type)) || (Array.isArray(parts) && parts.some(isResult));
+}
+
+/** Whether the type of a message without a role names a tool's result. Gemini's `model_output` is a reply. */
+function isResultType(type: string): boolean {
+  return type === "function_result" || (type.endsWith("_output") && type !== "model_output");
 }

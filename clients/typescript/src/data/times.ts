@@ -1,7 +1,7 @@
 // Timestamps user messages in their sender's time zone. In model requests, the server adds a line to each such message
 // that states when it was sent.
 
-import { hasResult } from "./metadata.js";
+import { hasResult, hasUserRole } from "./metadata.js";
 
 /**
  * Caches a date formatter for each lower-case time zone name, because formatters are slow to create. The cache needs no
@@ -81,14 +81,10 @@ function dateIn(zone: string, date: Date): string {
   return `${wallClock}${sign}${hours}:${minutes}`;
 }
 
-/**
- * Whether the user wrote a message. Excludes tool results, which have the role `user` in several formats. Includes
- * messages with `parts` and no role, because Gemini's user messages may omit the role.
- */
+/** Whether the user wrote a message. Excludes tool results, which have the role `user` in several formats. */
 function isFromUser(message: unknown): boolean {
   const fields = Object(message);
-  const hasUserRole = fields.role ? /^(user|human)$/i.test(fields.role) : "parts" in fields;
-  return hasUserRole && !hasResult(fields);
+  return hasUserRole(fields) && !hasResult(fields);
 }
 
 function formatterFor(zone: string): Intl.DateTimeFormat {

@@ -7,14 +7,14 @@ const MARK = /"(cache_control|cacheControl|cachePoint)":/;
 
 /**
  * Returns the instructions as the model receives them: a string, or the format's blocks if they contain more than text.
- * For `openai-responses`, the result is never blocks. Returns `undefined` for empty instructions.
+ * The result is never blocks for a format that accepts only a string. Returns `undefined` for empty instructions.
  */
 export function normalised(format: Format, instructions?: Instructions): string | object[] | undefined {
   if (typeof instructions !== "object") return instructions || undefined;
   const blocks = blocksOf(format, instructions);
   const isText = (block: any) =>
     Object.keys(block).every((name) => ["type", "role", "text", "content"].includes(name) || block[name] == null);
-  const isPlain = format === "openai-responses" || blocks.every(isText);
+  const isPlain = format === "openai-responses" || format === "gemini-interactions" || blocks.every(isText);
   return isPlain ? blocks.flatMap((block) => block.text || block.content || []).join("\n\n") || undefined : blocks;
 }
 
@@ -69,6 +69,8 @@ export function withInstructions(
         ...request,
         systemInstruction: { parts: blocksOf(format, [own, request.systemInstruction?.parts ?? []]) },
       };
+    case "gemini-interactions":
+      return { ...request, system_instruction: [own, request.system_instruction].filter(Boolean).join("\n\n") };
   }
 }
 

@@ -34,7 +34,8 @@ const WARNING_CHARACTERS_MAX = 500;
  * Matches the types of the chunks that a provider may stream before it has validated the request. A rejection that
  * follows only such chunks can still be retried.
  */
-const PREAMBLE = /^(response\.(created|queued|in_progress)|start|start-step|stream-start|response-metadata|raw|ping)$/;
+const PREAMBLE =
+  /^(response\.(created|queued|in_progress)|interaction\.(created|status_update)|start|start-step|stream-start|response-metadata|raw|ping)$/;
 /** Matches signs that an error message quotes a provider's response: a JSON body, an HTTP status or a token count. */
 const QUOTE = /\{|\b4(00|13|22)\b|\d.*token|token.*\d/i;
 /** Recognises the JSON body of a model call, which always contains one of these fields. */
@@ -348,7 +349,8 @@ export async function recovering<T>(
       if (await shouldRetry(error)) return again();
       throw recovery.error;
     }
-    if (PREAMBLE.test(Object(step.value).type)) return step;
+    const { type, event_type } = Object(step.value);
+    if (PREAMBLE.test(type ?? event_type)) return step;
     const error = errorIn(Object(step.value));
     if (error && (await shouldRetry(error))) return again();
     hasOutput = true;

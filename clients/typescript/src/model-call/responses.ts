@@ -14,7 +14,8 @@ interface Read {
 }
 
 function readResponse(response: unknown, format: Format): Read {
-  const { content, choices, output, usage, candidates, promptFeedback, usageMetadata } = Object(response);
+  const { content, choices, output, usage, candidates, promptFeedback, usageMetadata, steps, status } =
+    Object(response);
   if (format === "anthropic" && content) return { messages: [Object(response)] };
   if (format === "openai-chat" && choices?.length) return { messages: [choices[0].message], usage };
   if (format === "openai-responses" && output) return { messages: output, usage };
@@ -23,6 +24,7 @@ function readResponse(response: unknown, format: Format): Read {
     const message = candidates?.[0]?.content;
     return { messages: message?.parts?.length ? [message] : [], usage: usageMetadata };
   }
+  if (format === "gemini-interactions" && (steps || status)) return { messages: steps ?? [], usage };
   throw new TypeError(`expected a whole response in the format ${format}. Streams need reply().`);
 }
 

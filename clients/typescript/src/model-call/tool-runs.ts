@@ -4,7 +4,7 @@
 import { messagesIn } from "../data/messages.js";
 
 /** Matches a field or type name that identifies a tool result, in each provider's format, but not the AI SDK's. */
-const RESULT = /tool_call_id|tool_use_id|_call_output|functionResponse|toolResult/;
+const RESULT = /tool_call_id|tool_use_id|_call_output|functionResponse|function_result|toolResult/;
 
 /** Whether an SDK runs one of these tools itself: in `runTools`, in `toolRunner`, or as Gemini's callable tool. */
 export function areRunnable(tools: unknown): boolean {

@@ -2,6 +2,7 @@
 // `recall_other_chats` count, because a fetched web page or a user's message could contain a reference too.
 
 import { copy } from "../data/json.js";
+import { hasUserRole } from "../data/metadata.js";
 
 /** The name of the tool that searches other chats. The server recognises the tool by this name. */
 export const OTHERS_TOOL = "recall_other_chats";
@@ -21,6 +22,8 @@ const IN_PLAIN_RESULT = new RegExp(`^(|${OBJECT})${REFERENCE}`, "g");
 /** Matches the label that precedes a tool result after the fallback step `text` has rewritten it as plain text. */
 const LABEL = String.raw`\[Record: the tool ${OTHERS_TOOL} returned this output\.[^\]\n]*\]\n`;
 const IN_RECORD = new RegExp(`((?:^|\n)${LABEL}(?: |${OBJECT}))${REFERENCE}`, "g");
+/** The fields in which the formats store the content of a tool result. */
+const RESULT_FIELDS = ["content", "output", "response", "result"];
 const NOT_CONTENT = ["type", "cache_control", "providerOptions"];
 
 /** The location of a string: the object that contains it, and its key. */
@@ -87,10 +90,10 @@ function* placesIn(
       const call = part.toolUse ?? part;
       const id = call.toolUseId ?? call.call_id ?? call.id;
       if (id && (call.input ?? call.arguments ?? call.function)) tools.set(id, (call.function ?? call).name);
-      const result = isTool(toolOf(part, tools)) && firstText(resultOf(part), ["content", "output", "response"]);
+      const result = isTool(toolOf(part, tools)) && firstText(resultOf(part), RESULT_FIELDS);
       if (result) yield [result, isPlain ? IN_PLAIN_RESULT : IN_RESULT];
       const key = part === message ? "content" : "text";
-      if (isPlain && message.role === "user" && typeof part[key] === "string") yield [[part, key], IN_RECORD];
+      if (isPlain && hasUserRole(message) && typeof part[key] === "string") yield [[part, key], IN_RECORD];
     }
   }
 }

@@ -84,6 +84,8 @@ export function toolFor(
       return { name, description, input_schema: parameters() };
     case "gemini":
       return { functionDeclarations: [{ name, description, parametersJsonSchema: parameters() }] };
+    case "gemini-interactions":
+      return { type: "function", name, description, parameters: parameters() };
     case "bedrock":
       return { toolSpec: { name, description, inputSchema: { json: parameters() } } };
     case "ai-sdk": {
