@@ -32,6 +32,7 @@ VALUES: dict[str, Json] = {
     "arguments": "{}",
     "data": "AAAA",
     "bytes": "AAAA",
+    "file_data": "data:application/pdf;base64,AAAA",
     "media_type": "image/png",
     "mime_type": "image/png",
     "url": "https://example.com/a.png",
@@ -56,7 +57,7 @@ def build(hint: Any, name: str = "", depth: int = 0) -> Json:
     hint = members(hint)[0]
     if is_typeddict(hint):
         fields = get_type_hints(hint, include_extras=True).items()
-        needed = ("content", "call_id", "encrypted_content")
+        needed = ("content", "call_id", "encrypted_content", "file_data", "filename")
         return {
             key: build(kind, key, depth + 1)
             for key, kind in fields
