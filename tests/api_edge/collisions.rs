@@ -1,5 +1,5 @@
-//! Features that meet: message IDs, `replace`, rewinds, replies, stops, redactions, forks and retries, in
-//! random order. There are only a few IDs and texts, so they collide all the time.
+//! Features that meet: message IDs, rewinds, replies, stops, redactions, forks and retries, in random order.
+//! There are only a few IDs and texts, so they collide all the time.
 //!
 //! The test has no copy of the server's rules. It checks what a user would: after a success the transcript
 //! has what was sent and has lost nothing else, and after a rejection nothing has changed.
@@ -18,8 +18,6 @@ use crate::harness::Client;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const TEXTS: [&str; 3] = ["x", "y", "z"];
 const CHATS: u64 = 32;
-/// Under the rules of peer protocol 7, the seeds from here on lose appends, replies and redactions.
-const FIRST_SEED: u64 = 64;
 const STEPS: usize = 50;
 
 #[tokio::test]
@@ -31,7 +29,7 @@ async fn a_write_does_all_that_it_says_or_nothing() {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => {
             let cycles = std::env::var("FASTPACA_TEST_CYCLES").map_or(1, |cycles| cycles.parse().unwrap());
-            (FIRST_SEED..FIRST_SEED + CHATS * cycles).collect()
+            (0..CHATS * cycles).collect()
         }
     };
     let mut faults = Vec::new();
@@ -239,29 +237,26 @@ impl User<'_> {
             let role = if *id == "a" { "user" } else { "assistant" };
             json!({"id": id, "role": role, "parts": [{"type": "text", "text": text, "state": "done"}]})
         });
-        let replace = self.chance(6);
         let has_key = self.chance(6);
         let to_seq = self.chance(4).then(|| self.rewind_target());
-        let body = json!({"format": "ai-sdk", "events": Vec::from_iter(events), "replace": replace, "rewind_to": to_seq});
+        let body = json!({"format": "ai-sdk", "events": Vec::from_iter(events), "rewind_to": to_seq});
         let body = self.guarded(body, has_key);
         let Some(response) = self.send(Method::POST, "events", body).await? else { return Ok(()) };
         let stopped = self.stopped();
         let before = &self.before;
         let after = &self.after;
 
-        // A history that is sent again may have outdated messages, and nothing brings a redacted one back.
+        // Nothing brings a redacted message back.
         let is_known = |message: &(&str, &str)| has(&before.log, *message) || before.was_redacted(message.0);
         let is_there = |message: &(&str, &str)| {
             let is_save = |event: &Event| event.id == message.0;
             let is_redacted = after.transcript.iter().any(|event| is_save(event) && event.text.is_none());
-            let is_history = replace && to_seq.is_none() && is_known(message);
             has(&after.transcript, *message)
                 || is_redacted
-                || is_history
                 || !stopped.is_empty() && has(&before.transcript, *message) && to_seq.is_none()
         };
         if response.status == 200 {
-            let may_be_retry = (replace || to_seq.is_some()) && !(has_key && to_seq.is_some());
+            let may_be_retry = to_seq.is_some() && !has_key;
             check(before == after, "a duplicate changed something")?;
             return check(
                 sent.iter().all(|one| is_there(one) || may_be_retry && is_known(one)),
@@ -270,21 +265,16 @@ impl User<'_> {
         }
         check(sent.iter().all(is_there), "a message was acknowledged and is not in the transcript")?;
         let is_new = |message: &&(&str, &str)| before.transcript.iter().all(|event| event.id != message.0);
-        if let Some(last) =
-            sent.last().filter(is_new).filter(|last| !(replace && to_seq.is_none() && is_known(last)))
-        {
+        if let Some(last) = sent.last().filter(is_new) {
             check(
                 has(after.kept(i64::MAX).rchunks(1).next().unwrap(), *last),
                 "the transcript does not end with the message",
             )?;
         }
 
-        let mut kept = before.kept(to_seq.unwrap_or(i64::MAX));
-        for (id, _) in sent.iter().filter(|_| replace) {
-            kept = &kept[..kept.iter().rposition(|event| event.id == *id).unwrap_or(kept.len())];
-        }
+        let kept = before.kept(to_seq.unwrap_or(i64::MAX));
         self.check_stay(kept, if to_seq.is_some() { &[] } else { &stopped })?;
-        let rewound = &before.transcript[before.kept(to_seq.unwrap_or(i64::MAX)).len()..];
+        let rewound = &before.transcript[kept.len()..];
         check(rewound.iter().all(|event| !after.transcript.contains(event)), "rewind_to left an event")
     }
 

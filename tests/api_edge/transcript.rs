@@ -114,26 +114,14 @@ async fn an_append_rewinds_first_or_does_nothing() {
 }
 
 #[tokio::test]
-async fn a_message_is_saved_again_under_its_id() {
+async fn replace_is_rejected_with_its_successor() {
     let client = Client::shared();
     let id = fresh("replaced");
     client.create(&id).await;
-    let save = |text: &str| {
-        client.post(&id, json!({"event": message("a", text), "format": "ai-sdk", "replace": true}))
+    let save = |text: &str, replace: bool| {
+        client.post(&id, json!({"event": message("a", text), "format": "ai-sdk", "replace": replace}))
     };
-    client.say(&id, "question", 1).await;
-    for text in ["secret 1", "secret 2", "secret 3"] {
-        save(text).await.expect(201);
-    }
-    client.say(&id, "thanks", 1).await;
-    assert_eq!(save("secret 1").await.expect(200).json["seq"], 4, "a late retry");
-    assert_eq!(standing(&client, &id).await, [1, 4, 5]);
-
-    client.send(Method::DELETE, &format!("{}/a", client.log(&id)), json!({})).await.expect(202);
-    save("secret 4").await.expect(200);
-    assert_eq!(standing(&client, &id).await, [1, 4, 5]);
-    assert!(!page(&client, &id, "").await.to_string().contains("secret"), "every copy is redacted");
-
-    let without_format = client.post(&id, json!({"event": message("b", "x"), "replace": true})).await;
-    assert!(without_format.fails(400, "invalid_request").starts_with("replace needs format"));
+    save("first", false).await.expect(201);
+    assert!(save("second", true).await.fails(400, "invalid_request").contains("/sync"));
+    assert_eq!(standing(&client, &id).await, [1]);
 }

@@ -522,7 +522,8 @@ impl User {
         if !chat.was_redacted(&old.id) {
             chat.instances(chat.now.path[at].0).for_each(|it| it.patched.clear());
             chat.cut(at);
-            self.append(client, Kind::Reply, &old.id, json!({"replace": true})).await;
+            let revision = json!({"rewind_to": chat.seq_of_last(at), "keep_ids": true});
+            self.append(client, Kind::Reply, &old.id, revision).await;
             let new = self.chat.messages.last_mut().unwrap();
             new.words.extend(old.patched.values().map(|word| word.as_str().unwrap().to_owned()));
             new.patched = old.patched;

@@ -154,9 +154,9 @@ async fn a_rating_changes_only_the_version_and_the_page() {
 
     let as_sent = chat.get("/events/a?format=ai-sdk").await;
     assert_eq!((&as_sent["message"], &as_sent["metadata"]), (&message, &rated["metadata"]));
-    chat.post("events", json!({"format": "ai-sdk", "event": message, "replace": true})).await.expect(200);
+    chat.post("events", json!({"format": "ai-sdk", "event": message})).await.expect(200);
     let read = chat.get("/events").await["events"].take();
-    chat.post("events", json!({"format": "ai-sdk", "events": read, "replace": true})).await.expect(200);
+    chat.post("events", json!({"format": "ai-sdk", "events": read})).await.expect(200);
     chat.post("sync", json!({"format": "ai-sdk", "messages": read})).await.expect(200);
     assert_eq!(chat.get("").await["updated_at"], before["updated_at"]);
     assert_eq!(chat.get("/window").await["messages"], window["messages"]);

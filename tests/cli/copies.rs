@@ -55,7 +55,9 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
             ),
             8..11 => {
                 let event = named(step / 6, rng.below(3));
-                (Method::POST, "/events".into(), json!({"event": event, "format": "ai-sdk", "replace": true}))
+                let revision =
+                    json!({"event": event, "format": "ai-sdk", "rewind_to": near, "keep_ids": true});
+                (Method::POST, "/events".into(), revision)
             }
             11..14 => (Method::POST, "/rewind".into(), json!({"to_seq": near})),
             14..16 => (Method::POST, "/compact".into(), json!({"to_seq": seq, "replacement": summary})),
@@ -112,7 +114,7 @@ async fn behaviour(client: &Client) -> BTreeMap<String, Value> {
             json!(["parts", "taken_back", "erased", "versions", "copy_of"].map(|name| &event[name]))
         };
         seen.insert(format!("{path}/events"), page["events"].as_array().unwrap().iter().map(shown).collect());
-        let again = json!({"events": [named(0, 1), named(3, 1)], "format": "ai-sdk", "replace": true});
+        let again = json!({"events": [named(0, 1), named(3, 1)], "format": "ai-sdk"});
         seen.insert(
             format!("{path} again"),
             client.post(&format!("{path}/events"), &again).await.json["seqs"].take(),

@@ -112,9 +112,9 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
         Chat::new(client, format!("{prefix}-{name}")).await
     };
     let plain = || json!({});
-    let replace = || json!({"replace": true});
-    let edit =
-        |to_seq: u64| json!({"replace": true, "rewind_to": to_seq, "idempotency_key": to_seq.to_string()});
+    // Stores a revision of the second message, as a sync does.
+    let revise = || json!({"rewind_to": 1, "keep_ids": true});
+    let edit = |to_seq: u64| json!({"rewind_to": to_seq, "idempotency_key": to_seq.to_string()});
 
     let chat = new("completed").await;
     chat.reply("r", "answer", Value::Null).await;
@@ -135,13 +135,13 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
 
     let chat = new("edited").await;
     chat.save("user", "first", plain()).await;
-    chat.save("user", "second", replace()).await;
+    chat.save("user", "second", revise()).await;
     chat.say("assistant", "answer").await;
     chat.save("user", "third", edit(1)).await;
 
     let chat = new("redacted").await;
     chat.reply("r", "secret", Value::Null).await;
-    chat.save("assistant", "another secret", replace()).await;
+    chat.save("assistant", "another secret", revise()).await;
     chat.redact(MESSAGE).await;
 
     let chat = new("copied").await;
@@ -228,7 +228,7 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
 
     let chat = new("reply-after-a-redacted-save").await;
     chat.save("assistant", "secret", plain()).await;
-    let clean = chat.save("assistant", "clean", replace()).await;
+    let clean = chat.save("assistant", "clean", revise()).await;
     chat.redact("2").await;
     chat.reply("r", "Paid.", clean).await;
 
@@ -250,13 +250,13 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
 
     let chat = new("continuation-of-a-superseded-save").await;
     let superseded = chat.save("assistant", "first", plain()).await;
-    chat.save("assistant", "second", replace()).await;
+    chat.save("assistant", "second", revise()).await;
     chat.say("user", "a later turn").await;
     chat.reply("r", "continued", superseded).await;
 
     let chat = new("saved-during-its-reply").await;
     let end = chat.stream("r", "secret", Value::Null).await;
-    chat.save("assistant", "secret", replace()).await;
+    chat.save("assistant", "secret", plain()).await;
     chat.post(&end, plain()).await;
     chat.redact(MESSAGE).await;
 

@@ -168,7 +168,7 @@ async fn apply(
         && expected.transcript.is_none()
         && !queues
         && conditions.if_replying() == IfReplying::Reject;
-    let Extras { create, metadata, close, rewind_to, replace, keep_ids } =
+    let Extras { create, metadata, close, rewind_to, keep_ids } =
         extras.map(|extras| *extras).unwrap_or_default();
     let write = Write {
         messages,
@@ -178,7 +178,7 @@ async fn apply(
         metadata,
         close,
         rewind_to,
-        replace,
+        replace: false,
         keep_ids,
         queue: None,
         copies: Copies::default(),

@@ -50,7 +50,7 @@ struct QueueTaken {
 /// Marks a write to be queued if it cannot be appended at once. Fails if such a write cannot be queued.
 pub(super) async fn prepare(scope: &Scope, id: &ConversationId, write: &mut Write) -> Result<(), ApiError> {
     let fault = if write.may_rewind() || write.close {
-        "if_replying: queue excludes rewind_to, replace and close"
+        "if_replying: queue excludes rewind_to and close"
     } else if write.mixes_turn_and_tools() {
         "A user message cannot be queued together with tool calls or results. Append those separately"
     } else {

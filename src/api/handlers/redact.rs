@@ -97,7 +97,7 @@ pub(crate) async fn redact(
         }
         EventName::Seq(_) => false,
     };
-    // From now on `replace` adds no copy, so this finds all of them.
+    // From now on no write adds a copy, so this finds all of them.
     let (forms, searched) = redacting.forms_of(&name, first.event.seq).await?;
     for seq in forms.iter().filter(|seq| **seq != first.event.seq) {
         redacting.unless_redacted(*seq).await?;

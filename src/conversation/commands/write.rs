@@ -39,7 +39,8 @@ pub struct Write {
     pub close: bool,
     /// Rewinds to this seq before it appends, as `Rewind` does.
     pub rewind_to: Option<i64>,
-    /// A message with a known id and new content rewinds that event and all after it, and is appended.
+    /// A message with a known id and new content rewinds that event and all after it, and is appended. Only
+    /// the logs of release 0.9.0 and earlier, and its nodes during an upgrade, have such commands.
     pub replace: bool,
     /// Queues the messages if a user message among them would have to wait. The number is the newest event
     /// that the proposer knows to be an interrupted reply, or 0. Such a write neither rewinds nor closes.

@@ -121,9 +121,12 @@ async fn each_new_event_is_counted_once() {
     let client = &reply.client;
     let log = reply.client.log(&reply.id);
     let said = |id, text| json!({"id": id, "role": "user", "parts": [{"type": "text", "text": text}]});
-    for events in [json!([said("a", "1")]), json!([said("a", "1"), said("b", "2")]), json!([said("b", "3")])]
-    {
-        let body = json!({"format": "ai-sdk", "events": events, "replace": true});
+    for (events, rewind_to) in [
+        (json!([said("a", "1")]), None),
+        (json!([said("a", "1"), said("b", "2")]), None),
+        (json!([said("b", "3")]), Some(3)),
+    ] {
+        let body = json!({"format": "ai-sdk", "events": events, "rewind_to": rewind_to});
         client.send(Method::POST, &log, body.clone()).await.expect(201);
         client.send(Method::POST, &log, body).await.expect(200);
     }

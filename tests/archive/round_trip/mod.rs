@@ -227,11 +227,11 @@ async fn continue_all(client: &Client) -> Responses {
     for (path, _) in conversations(client).await {
         let events = json!({"events": [call(0), result(0)]});
         let saved = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": "save 1"}]});
-        let replace = json!({"event": saved, "format": "ai-sdk", "replace": true});
+        let again = json!({"event": saved, "format": "ai-sdk"});
         let rewind = json!({"to_seq": -6});
         let switch = json!({"to_seq": 2});
         for (step, body) in
-            [("events", events), ("rewind", rewind), ("events?again", replace), ("switch", switch)]
+            [("events", events), ("rewind", rewind), ("events?again", again), ("switch", switch)]
         {
             let write = format!("{path}/{step}");
             let window = format!("{path}/window?format=openai-chat");

@@ -181,7 +181,11 @@ impl<'a> Family<'a> {
                     json!({"events": events, "format": "ai-sdk", "create": {}, "metadata": metadata});
                 match self.rng.below(4) {
                     0 => body["rewind_to"] = json!(self.seq(last_seq)),
-                    1 | 2 => body["replace"] = json!(true),
+                    // A revision, as a sync stores it.
+                    1 | 2 => {
+                        body["rewind_to"] = json!(self.seq(last_seq) / 2);
+                        body["keep_ids"] = json!(true);
+                    }
                     _ => body["keep_ids"] = json!(self.rng.below(2) == 0),
                 }
                 (Method::POST, format!("{id}/events"), body)

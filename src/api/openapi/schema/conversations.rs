@@ -220,10 +220,6 @@ pub(crate) struct PolicyConfig {
     /// For `skip_parts`: leave out parts whose type begins with one of these. `tool` and `reasoning` by
     /// default.
     skip_kinds: Option<Vec<SkipKind>>,
-    /// `on` (the default) keeps each tool call together with its result. With `off`, a window may contain one
-    /// without the other.
-    #[schema(pattern = "^(on|off)$")]
-    pairing: Option<String>,
     /// A full window is cut down to this share of its limits. It then keeps its beginning for many turns,
     /// which preserves the prompt cache. The default is 0.3 for `auto`. Other strategies by default drop only
     /// what does not fit.

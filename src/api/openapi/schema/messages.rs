@@ -60,9 +60,6 @@ pub(crate) struct AppendEvents {
     /// Rewinds all messages after this seq before appending. `-N` rewinds the newest N messages. By
     /// default, nothing is rewound.
     rewind_to: Option<i64>,
-    /// With `format`: if a message has the ID of a stored one but other content, rewinds the stored
-    /// message and all later ones before appending. False by default.
-    replace: Option<bool>,
     /// For copying a log: appends every message without deduplication, and records its ID even
     /// without `format`. False by default.
     keep_ids: Option<bool>,

@@ -111,9 +111,8 @@ pub(crate) struct Extras {
     pub metadata: Option<Bytes>,
     /// Deletes the conversation after everything else, so that it can only be read.
     pub close: bool,
-    /// See [`Write`](crate::conversation::Write) for these three.
+    /// See [`Write`](crate::conversation::Write) for these two.
     pub rewind_to: Option<i64>,
-    pub replace: bool,
     pub keep_ids: bool,
 }
 
@@ -157,12 +156,11 @@ impl<'a> Append<'a> {
         let (if_replying, queues) = if_replying_or_queue(fields.if_replying)?;
         let extras = Extras {
             rewind_to: rewind_to(fields.rewind_to)?,
-            replace: flag(fields.replace, "replace")?,
             keep_ids: flag(fields.keep_ids, "keep_ids")?,
             ..Extras::read(fields.create, fields.metadata, fields.close)?
         };
-        if extras.replace && (format.is_none() || extras.keep_ids) {
-            let message = "replace needs format, since it finds messages by their ids, and excludes keep_ids";
+        if flag(fields.replace, "replace")? {
+            let message = "replace was removed: send the messages to POST .../sync, with \"rewind\": true";
             return Err(ApiError::InvalidRequest(message.into()));
         }
         if extras.keep_ids {
@@ -215,8 +213,9 @@ impl Extras {
     /// Extends the digest of the `messages` with the extras that a retry must repeat. A retry may omit
     /// `create`, because the conversation exists by then.
     fn digest_with(&self, mut messages: [u8; 16]) -> [u8; 16] {
-        if self.rewind_to.is_some() || self.replace {
-            let rewinds = format!("rewind_to {:?} replace {}", self.rewind_to, self.replace);
+        if self.rewind_to.is_some() {
+            // Stored digests cover this text, so it must not change.
+            let rewinds = format!("rewind_to {:?} replace false", self.rewind_to);
             messages = digest(&[&messages[..], rewinds.as_bytes()].concat());
         }
         if self.metadata.is_none() && !self.close {
