@@ -21,9 +21,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, AppendOptions, Expected, Extras};
 use crate::api::wire::response;
-use crate::conversation::{
-    Action, ConversationId, Copies, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
-};
+use crate::conversation::{Action, ConversationId, Copies, IfReplying, NewMessage, Outcome, Write, Written};
 
 /// Where the appended messages are in the log.
 #[derive(Default, Serialize, ToSchema)]
@@ -162,7 +160,7 @@ async fn apply(
     messages: Vec<NewMessage>,
     options: AppendOptions,
 ) -> Result<Outcome, ApiError> {
-    let AppendOptions { event_ids, idempotency, older_idempotency, expected, queues, extras, .. } = options;
+    let AppendOptions { event_ids, idempotency, expected, queues, extras, .. } = options;
     let expected = conditions.expected(expected)?;
     let only_appends = extras.is_none()
         && expected.transcript.is_none()
@@ -190,17 +188,7 @@ async fn apply(
     // For a plain append, `If-Match` is converted to an expected version. See `precondition`.
     let matched = conditions.expected_version(scope, id).await?;
     let if_version = precondition::agreed(expected.version, matched)?;
-    let older = older_idempotency.map(|older| Box::new(Write { idempotency: Some(older), ..write.clone() }));
-    let mut outcome = scope.shards().write(id, write, if_version).await?;
-    // A node of version 0.1.0 may have applied the first attempt. It knew fewer fields of a message, so it
-    // remembers the same messages by another digest, and this attempt conflicts. The conflict has changed
-    // nothing, and the key is still taken. So the request is repeated with the digest that such a node
-    // remembers: the response is that of the first attempt, or the same conflict. If the key is forgotten in
-    // between, the messages are appended, which is right then.
-    if let (Outcome::Rejected(Rejection::IdempotencyConflict), Some(older)) = (&outcome, older) {
-        outcome = Box::pin(scope.shards().write(id, *older, if_version)).await?;
-    }
-    match outcome {
+    match scope.shards().write(id, write, if_version).await? {
         rejected @ Outcome::Rejected(_) => Err(precondition::rejection(matched, rejected)),
         outcome => Ok(outcome),
     }

@@ -1,11 +1,11 @@
 //! Listing cursors: the position after which the next page starts, safe to put in a URL unescaped.
 //!
 //! In id order a cursor is an id. Letters, digits and `._:~@-` stand for themselves, and every other byte is
-//! `*` and two hexadecimal digits. Version 0.1.0 rejects a `*` instead of continuing somewhere else.
+//! `*` and two hexadecimal digits.
 //!
-//! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart and
-//! which older nodes still parse. In the rare id that starts the same way, the dot is escaped. In
-//! creation order, the id has a prefix that no encoded id has.
+//! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart. In
+//! the rare id that starts the same way, the dot is escaped. In creation order, the id has a prefix that no
+//! encoded id has.
 //!
 //! The cursor of a search has three numbers before that, which say where it stopped inside the next
 //! conversation.
@@ -26,8 +26,6 @@ const ENCODED: &AsciiSet =
 
 /// Wider than any 64-bit number, so ids that start with a timestamp or a counter remain their own cursors.
 const TIME_DIGITS: usize = 21;
-/// Older nodes do not pad the time.
-const UNPADDED_TIME_DIGITS: usize = 13;
 
 /// The cursor that continues a listing after `position`.
 pub(crate) fn after(order: ListOrder, position: &ListPosition) -> String {
@@ -39,18 +37,17 @@ pub(crate) fn after(order: ListOrder, position: &ListPosition) -> String {
     }
 }
 
-/// Returns the cursor that continues in id order after this id. Release 0.1.0 understands it for any id that
-/// was valid in that release. The result still needs URL encoding.
+/// Returns the cursor that continues in id order after this id. The result still needs URL encoding.
 pub(crate) fn after_id(id: &str) -> String {
-    if id.contains(ESCAPE) || split_time(id, TIME_DIGITS).is_some() { encoded(id) } else { id.to_owned() }
+    if id.contains(ESCAPE) || split_time(id).is_some() { encoded(id) } else { id.to_owned() }
 }
 
 /// The opposite of [`after`]. `None` if the text is not a cursor of this order.
 pub(crate) fn parse(order: ListOrder, cursor: &str) -> Option<ListPosition> {
-    let (time, id) = match (order, split_time(cursor, TIME_DIGITS)) {
+    let (time, id) = match (order, split_time(cursor)) {
         (ListOrder::Id, Some(_)) => return None,
         (ListOrder::Id, None) => ("0", cursor),
-        (ListOrder::Updated, padded) => padded.or_else(|| split_time(cursor, UNPADDED_TIME_DIGITS))?,
+        (ListOrder::Updated, padded) => padded?,
         (ListOrder::Created, padded) => (padded?.0, padded?.1.strip_prefix(BY_CREATION)?),
     };
     Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
@@ -77,21 +74,21 @@ pub(crate) fn parse_search(order: ListOrder, cursor: &str) -> Option<(Option<Lis
     Some((position, (resume.seq > 0).then_some(resume)))
 }
 
-fn split_time(text: &str, digits: usize) -> Option<(&str, &str)> {
-    let is_time = |time: &str| time.len() == digits && time.bytes().all(|byte| byte.is_ascii_digit());
+fn split_time(text: &str) -> Option<(&str, &str)> {
+    let is_time = |time: &str| time.len() == TIME_DIGITS && time.bytes().all(|byte| byte.is_ascii_digit());
     text.split_once('.').filter(|(time, _)| is_time(time))
 }
 
 fn encoded(id: &str) -> String {
     let encoded = utf8_percent_encode(id, ENCODED).to_string().replace('%', "*");
-    match split_time(&encoded, TIME_DIGITS) {
+    match split_time(&encoded) {
         Some((digits, rest)) => format!("{digits}*2E{rest}"),
         None => encoded,
     }
 }
 
-/// The opposite of [`encoded`]. An id without [`ESCAPE`] may also be unescaped, as clients of version 0.1.0
-/// send it.
+/// The opposite of [`encoded`]. An id without [`ESCAPE`] may also be unescaped, as [`after_id`] writes
+/// it.
 fn decoded(cursor: &str) -> Option<Cow<'_, str>> {
     if !cursor.contains(ESCAPE) {
         return Some(Cow::Borrowed(cursor));
@@ -135,15 +132,6 @@ mod tests {
             assert_eq!(read(ListOrder::Id), [Some(by_id.clone()), Some(by_id), None], "{id}");
             assert_eq!(read(ListOrder::Updated), [None, None, Some(by_time)], "{id}");
         }
-    }
-
-    /// A client may get its pages from old and new nodes in turn.
-    #[test]
-    fn cursors_work_across_a_rolling_upgrade() {
-        let at = ListPosition::new(1_700_000_000_000, ConversationId::parse("a.b").unwrap());
-        assert_eq!(parse(ListOrder::Updated, "1700000000000.a.b").as_ref(), Some(&at));
-        assert_eq!(ListOrder::Updated.position_at(&after(ListOrder::Updated, &at)), Some(at));
-        assert!(parse(ListOrder::Id, "1700000000000.a.b").is_some(), "it may be an id");
     }
 
     proptest! {

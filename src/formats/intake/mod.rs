@@ -19,7 +19,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-pub use self::digest::Digests;
+pub use self::digest::digest_of;
 use self::event_id::event_id;
 use self::hints::hints;
 pub(super) use self::parts::CONFIG_ALONE;
@@ -218,7 +218,7 @@ impl<'a> Message<'a> {
     pub fn is_like(&self, other: Message<'a>) -> bool {
         let is_same_role = self.role.trim() == other.role.trim();
         let other = Message { sent_role: self.sent_role.clone(), ..other };
-        is_same_role && Digests::of(std::slice::from_ref(self)).whole == Digests::of(&[other]).whole
+        is_same_role && digest_of(std::slice::from_ref(self)) == digest_of(&[other])
     }
 
     /// The bytes to store: the fields of an object without its braces.
@@ -284,7 +284,7 @@ impl<'a> Message<'a> {
     /// fields.
     fn write(&self, mut piece: impl FnMut(&str)) {
         [r#""role":"#, &self.sent_role.stored_json(), r#","parts":"#].into_iter().for_each(&mut piece);
-        self.write_parts(self.parts.len(), &mut piece);
+        self.write_parts(&mut piece);
         [r#","metadata":"#, self.metadata].into_iter().for_each(&mut piece);
         for field in &self.extra_fields {
             [",", field].into_iter().for_each(&mut piece);
@@ -297,13 +297,13 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Passes the list of the first `count` parts to `piece`.
-    fn write_parts(&self, count: usize, piece: &mut dyn FnMut(&str)) {
+    /// Passes the list of parts to `piece`.
+    fn write_parts(&self, piece: &mut dyn FnMut(&str)) {
         if let Some(json) = self.parts_json {
             return piece(json);
         }
         piece("[");
-        for (index, part) in self.parts.iter().take(count).enumerate() {
+        for (index, part) in self.parts.iter().enumerate() {
             if index > 0 {
                 piece(",");
             }

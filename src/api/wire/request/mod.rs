@@ -49,7 +49,7 @@ use crate::conversation::{
 };
 use crate::formats::Format;
 pub(crate) use crate::formats::intake::Message;
-use crate::formats::intake::{Digests, Rejected};
+use crate::formats::intake::{Rejected, digest_of};
 use crate::formats::json::check::{KEPT_DEPTH_MAX, check_json};
 use crate::formats::json::integer;
 use crate::formats::stored::date::date;
@@ -92,9 +92,6 @@ pub(crate) struct AppendOptions {
     /// Whether the events came as a list. Then the response has a list too.
     pub is_batch: bool,
     pub idempotency: Option<Idempotency>,
-    /// The idempotency record as a node of release 0.1.0 would have stored it, if that differs from
-    /// `idempotency`.
-    pub older_idempotency: Option<Idempotency>,
     pub expected: Expected,
     pub if_replying: Option<IfReplying>,
     pub queues: bool,
@@ -169,22 +166,11 @@ impl<'a> Append<'a> {
         let event_ids = event_ids(&messages, "events", extras.keep_ids)?;
         let extras = (extras != Extras::default()).then(|| Box::new(extras));
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
-            let body = Digests::of(&messages);
-            let whole = extras.as_ref().map_or(body.whole, |extras| extras.digest_with(body.whole));
-            (Idempotency { key, body: whole }, body.by_first.map(|body| Idempotency { key, body }))
+            let body = digest_of(&messages);
+            Idempotency { key, body: extras.as_ref().map_or(body, |extras| extras.digest_with(body)) }
         });
-        let (idempotency, older_idempotency) = idempotency.unzip();
-        let older_idempotency = older_idempotency.flatten();
-        let options = AppendOptions {
-            event_ids,
-            is_batch,
-            idempotency,
-            older_idempotency,
-            expected,
-            if_replying,
-            queues,
-            extras,
-        };
+        let options =
+            AppendOptions { event_ids, is_batch, idempotency, expected, if_replying, queues, extras };
         Ok(Append { messages, estimator: named_estimator(fields.estimator)?, options })
     }
 }

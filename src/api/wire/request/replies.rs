@@ -15,7 +15,7 @@ use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
 use crate::conversation::{EventId, Idempotency, IfReplying, Write};
 use crate::formats::Format;
-use crate::formats::intake::Digests;
+use crate::formats::intake::digest_of;
 use crate::formats::receipt::in_chunk;
 use crate::formats::reply::ReplyFormat;
 use crate::tokens::Estimator;
@@ -115,8 +115,7 @@ impl Begin {
         }
         let write = Write {
             event_ids: event_ids(&messages, "events", false)?,
-            idempotency: key
-                .map(|key| Idempotency { key, body: extras.digest_with(Digests::of(&messages).whole) }),
+            idempotency: key.map(|key| Idempotency { key, body: extras.digest_with(digest_of(&messages)) }),
             create: extras.create,
             rewind_to: extras.rewind_to,
             ..Write::default()

@@ -310,20 +310,6 @@ fn rewinds() {
 }
 
 #[test]
-fn a_retry_is_recognised_by_what_version_0_1_0_stored() {
-    let append = |event: Value| {
-        let text = json!({"event": event, "idempotency_key": "k"}).to_string();
-        let append = Append::parse(text.as_bytes(), LIMIT).expect("accepted");
-        (append.options.idempotency.expect("a key"), append.options.older_idempotency)
-    };
-    let (plain, older) = append(json!({"role": "tool", "content": "41"}));
-    assert_eq!(older, None);
-    let (whole, older) = append(json!({"role": "tool", "content": "41", "tool_call_id": "x"}));
-    assert_eq!((whole.key, older), (plain.key, Some(plain)));
-    assert_ne!(whole.body, plain.body);
-}
-
-#[test]
 fn a_fork_names_its_source_and_nothing_else() {
     let parse = |body: Value| Settings::parse(body.to_string().as_bytes()).map(|settings| settings.fork_of);
     let fork_of = ForkOf::Log {

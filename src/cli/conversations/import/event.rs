@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::dates;
 use super::products::without_directives;
 use crate::conversation::ToolRef;
-use crate::formats::intake::{Digests, Message, Part};
+use crate::formats::intake::{Message, Part, digest_of};
 use crate::formats::json::{fields_of, get_field, items, string};
 use crate::formats::stored::date::date;
 
@@ -107,7 +107,7 @@ pub(super) fn id_of(event: &str) -> Option<String> {
 
 /// Returns a digest that is equal for an event and its copies.
 pub(in crate::cli::conversations) fn digest(event: &str) -> Option<[u8; 16]> {
-    Some(Digests::of(&[Message::read(event.trim_ascii(), None).ok()?.undated()]).whole)
+    Some(digest_of(&[Message::read(event.trim_ascii(), None).ok()?.undated()]))
 }
 
 /// Returns a digest that changes if a message's texts are edited. It ignores attachments, because an export

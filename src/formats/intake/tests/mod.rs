@@ -1,7 +1,7 @@
 mod roles;
 mod round_trips;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::json::{fields_of, items};
@@ -172,7 +172,7 @@ fn messages_of_every_format_may_bring_a_date() {
             assert_eq!(read_back(&body), Ok(body));
         }
         let read = |json| Message::read(json, None).expect("accepted");
-        assert_eq!(Digests::of(&[read(&dated).undated()]), Digests::of(&[read(sent)]), "{sent}");
+        assert_eq!(digest_of(&[read(&dated).undated()]), digest_of(&[read(sent)]), "{sent}");
     }
     let item =
         r#"{"type":"function_call_output","call_id":"c","output":"41","created_at":"2029-05-11T08:00:01Z"}"#;
@@ -299,20 +299,12 @@ fn calls_and_results_are_recognised() {
 }
 
 #[test]
-fn digests_cover_every_field_and_tell_what_the_first_version_kept() {
-    let digests = |sent: &[&str]| {
-        let messages: Vec<_> = sent.iter().map(|json| Message::read(json, None).expect("accepted")).collect();
-        Digests::of(&messages)
+fn digests_cover_every_field() {
+    let digest = |more: &str| {
+        let sent = format!(r#"{{"role":"assistant","content":"a"{more}}}"#);
+        digest_of(&[Message::read(&sent, None).expect("accepted")])
     };
-    let plain = digests(&[r#"{"role":"assistant","content":"a"}"#]);
-    assert_eq!(plain.by_first, None);
-    let calls = r#""tool_calls":[{"id":"x","type":"function","function":{}}]"#;
-    let called = digests(&[&format!(r#"{{"role":"assistant","content":"a",{calls}}}"#)]);
-    assert_eq!(called.by_first, Some(plain.whole));
-    assert_ne!(called.whole, plain.whole);
-    let named = |name: &str| digests(&[&format!(r#"{{"role":"assistant","content":"a","name":"{name}"}}"#)]);
-    assert_eq!(named("b").by_first, Some(plain.whole));
-    assert_ne!(named("b").whole, named("c").whole);
-    let rejected_before = r#"{"role":"assistant","content":[{"type":"text","text":"a"}]}"#;
-    assert_eq!(digests(&[rejected_before, r#"{"role":"a","content":"","name":"b"}"#]).by_first, None);
+    let calls = r#","tool_calls":[{"id":"x","type":"function","function":{}}]"#;
+    let digests = BTreeSet::from(["", calls, r#","name":"b""#, r#","name":"c""#].map(digest));
+    assert_eq!(digests.len(), 4);
 }

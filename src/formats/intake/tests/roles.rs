@@ -2,7 +2,7 @@
 
 use super::{read_back, stored};
 use crate::Format;
-use crate::intake::{Digests, Message};
+use crate::intake::{Message, digest_of};
 
 const NAMED: [Option<Format>; 2] = [None, Some(Format::OpenaiResponses)];
 
@@ -87,5 +87,5 @@ fn digests_cover_the_role_as_it_was_sent() {
     untrimmed.find_id();
     assert_eq!([&*trimmed.role, &*untrimmed.role], ["user", "user "]);
     assert_eq!(trimmed.event_id, untrimmed.event_id);
-    assert_eq!(Digests::of(&[trimmed]), Digests::of(&[untrimmed]));
+    assert_eq!(digest_of(&[trimmed]), digest_of(&[untrimmed]));
 }
