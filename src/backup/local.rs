@@ -34,8 +34,6 @@ use crate::shards::placement::GROUPS;
 
 const NO_REPLICA: &str = "no replica is reachable";
 const OLDER_REPLICA: &str = "its replica is older than the earlier backup";
-const NO_CHOICE: &str = "warning: this node is too old to choose the best replicas, so it reads its own: ask a node \
-                         of this version";
 /// Number of replicas that are asked concurrently how far they have applied.
 const CONCURRENCY: usize = 64;
 
@@ -124,8 +122,7 @@ struct Status {
     groups_without_replica: Option<Vec<u16>>,
 }
 
-/// The best replica of a stale group. A node of release 0.5.0 describes its own replica, and reports only
-/// `applied_entries`.
+/// The best replica of a stale group.
 #[derive(Deserialize)]
 struct Replica {
     source: Option<String>,
@@ -151,9 +148,6 @@ async fn survey(client: &Client) -> Result<(String, Rescue<'_>, Replicas), Backu
     let replicas = best_replicas(&rescue).await?;
     let sources = replicas.iter().filter_map(|(group, replica)| Some((*group, replica.source.clone()?)));
     rescue.sources = sources.collect();
-    if rescue.sources.len() < replicas.len() {
-        client.report(NO_CHOICE);
-    }
     // A replica can be reachable and still serve nothing, as a halted one does.
     rescue.list("limit=1").await?;
     Ok((cluster, rescue, replicas))

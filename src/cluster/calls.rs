@@ -33,12 +33,11 @@ pub(super) const REPORT: u16 = 36;
 /// Returns a [`WipeReport`](crate::store::WipeReport).
 pub(super) const WIPED: u16 = 37;
 /// Carries a [`NodeTask`](crate::shards::NodeTask) and returns its report. Both are MessagePack on the bulk
-/// lane, since a task may have messages. Since protocol 15.
+/// lane, since a task may have messages.
 pub(super) const TASK: u16 = 38;
-/// Returns digests of a replica's conversations, on the bulk lane. See [`super::comparison`]. Since protocol
-/// 17.
+/// Returns digests of a replica's conversations, on the bulk lane. See [`super::comparison`].
 pub(super) const DIGESTS: u16 = 39;
-/// Carries an [`Opinion`](super::demotion::detector::Opinion). The response is empty. Since protocol 20.
+/// Carries an [`Opinion`](super::demotion::detector::Opinion). The response is empty.
 pub(super) const PROBE: u16 = 40;
 
 /// A change may pass through one node that knows the leader of the meta group.
@@ -87,8 +86,8 @@ pub(super) enum FailureKind {
     UnknownOutcome,
 }
 
-/// The body of [`STATE`]. Older releases send `null` instead, and respond as if `known` were 0.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The body of [`STATE`].
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StateRequest {
     /// The version that the caller has.
     pub(super) known: u64,
@@ -109,29 +108,21 @@ pub(super) struct Report {
     /// The membership of each group that the node leads, unless that membership is changing.
     pub(super) led: BTreeMap<u16, Membership>,
     /// The term of each group that the node leads, even if the group's membership is changing.
-    #[serde(default)]
     pub(super) terms: BTreeMap<u16, u64>,
     /// The number of conversation groups with a running replica on the node.
-    #[serde(default)]
     pub(super) hosted: u32,
     /// Committed entries that its replicas have not applied yet, in total.
-    #[serde(default)]
     pub(super) unapplied: u64,
     /// The node itself, and all nodes that it reaches.
-    #[serde(default)]
     pub(super) reached: BTreeSet<NodeId>,
     /// The nodes that the reporting node has not reached for [`super::last_seen::DEAD_AFTER`], and so counts
     /// as dead.
-    #[serde(default)]
     pub(super) lost: BTreeSet<NodeId>,
-    /// Since protocol 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) disk: Option<DiskStatus>,
-    /// Since protocol 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) upgrade: Option<UpgradeReport>,
-    /// Whether its disk has no room for new replicas. Since protocol 19.
-    #[serde(default)]
+    /// Whether its disk has no room for new replicas.
     pub(super) is_full: bool,
 }
 

@@ -176,9 +176,8 @@ impl KnownState {
                 calls::call(&self.parts.peers, NodeId(remote.node_id), calls::STATE, &request).await;
             let Ok(Some(StateResponse { version, state })) = response else { continue };
             // Skip a state that this release cannot read: another node may still have an older, readable
-            // state. Check the version too, because older releases send their state even if it is known here.
-            if version > request.known
-                && let Ok(state) = ClusterState::decode(&state)
+            // state.
+            if let Ok(state) = ClusterState::decode(&state)
                 && self.bootstrap.cluster() == Some(state.cluster)
             {
                 return Some(Arc::new(Document { version, state }));
@@ -297,12 +296,5 @@ mod tests {
             timeout(PATIENCE, documents.wait_for(is_known)).await.expect("it is told").unwrap();
         }
         parts.node.shutdown().await;
-    }
-
-    #[test]
-    fn older_nodes_ask_for_the_state_whatever_they_have() {
-        let asked = |body: &[u8]| calls::decode::<Option<StateRequest>>(body).unwrap();
-        assert_eq!(asked(&calls::encode(&()).unwrap()), None);
-        assert_eq!(asked(br#"{"known":7,"later":[1]}"#), Some(StateRequest { known: 7 }));
     }
 }

@@ -16,7 +16,7 @@ use super::known_state::KnownState;
 use super::leading::state_writer::StateWriter;
 use super::own::record::OwnRecord;
 use super::settings::NodeParts;
-use super::state::{ClusterState, NodeId, NodeRecord};
+use super::state::{ClusterState, NodeId};
 use crate::logging::Retried;
 use crate::peer::Peers;
 use crate::store::Failure;
@@ -155,18 +155,15 @@ impl Meeting {
         if may_be_unseen {
             return false;
         }
-        let only_zone_differs = now == NodeRecord { zone: now.zone.clone(), ..known.clone() };
         let change = StateChange::Admit { node: self.me, record: now, replace: false };
         if let Err(error) = self.writer.change(change, calls::HOPS_MAX).await {
             if self.updates.failed() {
                 warn!(event = "record_update_failed", %error);
             }
             self.known.learn_of_removal().await;
-            return false;
         }
-        // The next state shows whether the update took effect. A leader before protocol 19 accepts the record
-        // but drops its zone, so an immediate retry would not help.
-        only_zone_differs
+        // The next state shows whether the update took effect.
+        false
     }
 }
 

@@ -80,8 +80,7 @@ impl ClusterService {
                 calls::encode(&ChangeResponse { failure: changed.err().map(|error| error.describe()) })
             }
             calls::STATE => {
-                let StateRequest { known } =
-                    calls::decode::<Option<StateRequest>>(&body)?.unwrap_or_default();
+                let StateRequest { known } = calls::decode(&body)?;
                 let newer = self.known.document().filter(|document| document.version > known);
                 calls::encode(&newer.map(|document| StateResponse {
                     version: document.version,

@@ -117,10 +117,10 @@ pub struct WipeReport {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<u16, String>,
     /// The age of the node's oldest unfinished request for a fork, which may still need an erased source. 0
-    /// if it has none. Older nodes do not report it.
+    /// if it has none.
     #[serde(default)]
     pub forking_ms: Option<u64>,
-    /// Whether the node is configured with an archive. Nodes of release 0.7.0 do not report it.
+    /// Whether the node is configured with an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_archive: Option<bool>,
 }

@@ -132,7 +132,7 @@ struct Node {
     /// The lowest and the highest version of the peer protocol that the node speaks.
     #[schema(min_items = 2, max_items = 2)]
     protocol: Vec<u16>,
-    /// Null if the node does not respond, or is of release 0.3.0.
+    /// Null if the node does not respond.
     disk: Option<Disk>,
 }
 

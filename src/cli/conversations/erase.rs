@@ -141,7 +141,12 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
                         remark(&earlier.to_string());
                     }
                 }
-                erasure => erasures.push(told(&client, id, erasure?)?),
+                erasure => {
+                    let number = erasure?;
+                    // Print the number now, so that it is known even if a later erasure fails.
+                    show::put_line(format!("{}: erasure {number}", show::on_one_line(id)).as_bytes())?;
+                    erasures.push(number);
+                }
             }
         }
         // List again, because more matching conversations may have been created meanwhile.
@@ -202,29 +207,13 @@ async fn with(client: &Client, args: &EraseArgs) -> Result<Vec<String>, ClientEr
     Ok(ids)
 }
 
-/// Erases a conversation, and returns the erasure's number. `None` if the node is too old to erase.
-async fn erase_one(client: &Client, id: &str) -> Result<Option<u64>, ClientError> {
+/// Erases a conversation, and returns the erasure's number.
+async fn erase_one(client: &Client, id: &str) -> Result<u64, ClientError> {
     let path = format!("{}?erase=true", path_of(id));
     // May be retried: the response is the same again.
     let response = client.patiently(Method::DELETE, &path, Bytes::new()).await;
     let response = response.map_err(|error| error.about(id))?;
-    if response.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(parse::<Erasing>(&response, &path)?.erasure))
-}
-
-/// Prints the number of an erasure, so that it is known even if a later one fails.
-fn told(client: &Client, id: &str, erasure: Option<u64>) -> Result<u64, String> {
-    let id = show::on_one_line(id);
-    let Some(number) = erasure else {
-        let node = client.name();
-        return Err(format!(
-            "{id}: {node} cannot erase yet, it has only deleted it: upgrade all nodes, then repeat this"
-        ));
-    };
-    show::put_line(format!("{id}: erasure {number}").as_bytes())?;
-    Ok(number)
+    Ok(parse::<Erasing>(&response, &path)?.erasure)
 }
 
 pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<String, Failed> {

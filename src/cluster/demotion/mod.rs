@@ -9,8 +9,7 @@
 //!   could probably not take their work.
 //! - An automatic demotion ends once the node has been healthy for [`WAIT_MIN`]. A node without work looks
 //!   healthy, so each relapse doubles that time.
-//! - No node is demoted while a member's protocol is older than 20, because that member would hand the
-//!   leaderships back. A demotion does not make an upgrade final: a rollback just ends the demotion.
+//! - A demotion does not make an upgrade final.
 
 pub(super) mod detector;
 pub(super) mod prober;

@@ -112,8 +112,6 @@ impl Reports {
                 }
             }
         }
-        // Older versions do not report which nodes they reach.
-        seen.reached.retain(|_, reached| !reached.is_empty());
         seen
     }
 }

@@ -345,8 +345,6 @@ pub enum Reason {
     ExceedsBudget,
     /// Nothing is left that a model could be shown. The message is empty, all its parts are of skipped kinds,
     /// or its calls were interrupted.
-    // Version 0.1.0 has a reason of its own for tool results whose call was compacted away.
-    #[serde(alias = "CallCompacted")]
     MessageSkipped,
     /// Some parts of the message are of skipped kinds, or are interrupted calls. The other parts are in the
     /// window.

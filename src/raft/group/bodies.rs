@@ -2,7 +2,7 @@
 //! for bodies.
 //!
 //! Any replica may respond, leader or not, because the asking replica verifies each body against its own
-//! record. A node of release 0.3.0 rejects the call, so it stays unknown whether that node has the body.
+//! record.
 
 use std::time::Duration;
 

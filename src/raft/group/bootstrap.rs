@@ -19,7 +19,7 @@ use crate::raft::types::{Entry, Host, LeaderId, LogId, ReplicaId};
 const HEAD_START: Duration = Duration::from_secs(10);
 
 /// The first entry of a group with these voters. It equals the one that `initialize` writes on the first
-/// candidate, as nodes of 0.3.0 still do.
+/// candidate.
 pub(in crate::raft) fn first_entry(voters: &Members) -> Entry {
     let first_candidate = *voters.keys().next().expect("a group has a voter");
     let hosts: BTreeMap<ReplicaId, Host> =

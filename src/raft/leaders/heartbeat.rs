@@ -32,11 +32,9 @@ const STUCK_AFTER: Duration = Duration::from_secs(3);
 const VERSION: u8 = 1;
 /// Flag: the sender should lead no group, because it is about to stop or cannot take appends.
 const LEAVING: u8 = 1;
-/// Flag: load balancers keep clients away from the sender, whether its disk has space or not. Nodes of
-/// version 0.1.0 never set it, and ignore it.
+/// Flag: load balancers keep clients away from the sender, whether its disk has space or not.
 const UNREADY: u8 = 2;
-/// Flags: the sender's clock is [confirmed](super::clocks). Nodes of release 0.5.0 know only the higher bit,
-/// and set it without a majority too.
+/// Flags: the sender's clock is [confirmed](super::clocks). Nodes of release 0.9.0 require both bits.
 const CLOCK_CONFIRMED: u8 = 128 | 64;
 const HEADER_BYTES: usize = 2;
 const CLAIM_BYTES: usize = 10;

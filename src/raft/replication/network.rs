@@ -149,7 +149,7 @@ impl Network {
     }
 
     /// Sends the votes of replicas here to their leader, and returns its read indexes in the same order.
-    /// `None` if the votes do not confirm every group, or if that node is too old to know the method.
+    /// `None` if the votes do not confirm every group.
     pub(crate) async fn read_indexes(
         &self,
         leader: u128,

@@ -132,7 +132,7 @@ impl RaftService {
         let (to, group, reader) = self.addressed(&body)?;
         match method {
             method::VOTE => {
-                let request = rpc::decode_vote(reader, group.log.with(|log| log.vote))?;
+                let request = rpc::decode_vote(reader)?;
                 let response = if supports(&group, &request).await {
                     group.raft.vote(request).await.map_err(rejected)?
                 } else {
@@ -213,7 +213,7 @@ impl RaftService {
     }
 
     async fn pre_vote(&self, group: &Group, reader: Reader<'_>) -> Result<Bytes, Rejected> {
-        let request = rpc::decode_vote(reader, None)?;
+        let request = rpc::decode_vote(reader)?;
         let response = if self.hosted.may_grant_pre_vote(group.number()) && supports(group, &request).await {
             group.raft.pre_vote(request).await.map_err(rejected)?
         } else {

@@ -6,7 +6,7 @@
 //!
 //! Whenever a change may have been missed, the node raises a *doubt*, and each waiting listing reads once.
 //! That happens after a gap in a source's numbering, after a notice that would be too large, and when a group
-//! gets another source. It happens every second while a source is out of reach, is of an older release, or
+//! gets another source. It happens every second while a source is out of reach, rejects the call, or
 //! has a replica that is cut off, and likewise for a replica here. Waiting listings then poll.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec;
-use super::transport::{Method, RequestTransport, unknown_method};
+use super::transport::{Method, RequestTransport};
 use super::wire::{
     ErasureResponse, ErasuresResponse, ListCall, ListResponse, ReadCall, ReadResult, WaitCall,
 };
@@ -154,17 +154,9 @@ impl<T: RequestTransport> Links for Client<T> {
         query: ErasuresQuery,
         limit: Duration,
     ) -> BoxFuture<'_, Result<ErasurePage, Missed>> {
-        Box::pin(async move {
-            match self.ask::<_, ErasuresResponse>(to, Method::Erasures, query, limit).await {
-                // A node that does not know this method is so old that its cluster has never erased anything.
-                Err(Unavailable::Call(CallError::Rejected(why)))
-                    if why == unknown_method(Method::Erasures as u16) =>
-                {
-                    Ok(ErasurePage::default())
-                }
-                response => response?.page(),
-            }
-        })
+        Box::pin(
+            async move { self.ask::<_, ErasuresResponse>(to, Method::Erasures, query, limit).await?.page() },
+        )
     }
 }
 

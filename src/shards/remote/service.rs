@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{timeout, timeout_at};
 
 use super::codec;
-use super::transport::{Method, unknown_method};
+use super::transport::Method;
 use super::wire::{
     ErasureResponse, ErasuresResponse, ListCall, ListResponse, ReadCall, ReadFailed, ReadResult, WaitCall,
 };
@@ -56,7 +56,7 @@ impl Shards {
 
     /// Serves a call of another node. An error means that nothing was done.
     pub(in crate::shards) async fn serve(&self, method: u16, body: Bytes) -> Result<Bytes, String> {
-        let method = Method::from_number(method).ok_or_else(|| unknown_method(method))?;
+        let method = Method::from_number(method).ok_or_else(|| format!("unknown method {method}"))?;
         let attached = self.attached().map_err(|why| why.to_string())?;
         if self.0.failure.is_raised() {
             return Err(Unavailable::Failed.to_string());

@@ -14,7 +14,7 @@ use super::codec;
 use super::transport::Method;
 use super::wire::*;
 use crate::conversation::{
-    ConversationId, Description, Outcome, Reason, Rejection, Status, Uncopied, WindowQuery, Written,
+    ConversationId, Description, Outcome, Rejection, Status, Uncopied, WindowQuery, Written,
 };
 use crate::shards::message_pack::{Wide, decode, encode};
 use crate::shards::routing::links::{ErasureOutcome, ReadIndex, WriteOutcome};
@@ -204,11 +204,6 @@ fn an_older_host_reads_a_window_without_its_sections() {
         query
     );
     assert_eq!(encode(&WindowRead::from(query)), encode(&query));
-}
-
-#[test]
-fn a_window_of_the_first_release_has_a_reason_more() {
-    assert_eq!(decode::<Reason>(&encode(&"CallCompacted")).unwrap(), Reason::MessageSkipped);
 }
 
 /// Older nodes cannot decode the outcome that came with generations of ids.

@@ -45,12 +45,6 @@ macro_rules! methods {
     };
 }
 
-/// The error message with which a node rejects a method that it does not know. Callers compare it, so it must
-/// not change.
-pub(in crate::shards) fn unknown_method(number: u16) -> String {
-    format!("unknown method {number}")
-}
-
 methods! {
     /// Sends a command to the leader of its group.
     ForwardWrite = 16,

@@ -15,8 +15,7 @@ pub(in crate::shards) struct ReadCall<R = ReadRequest> {
     /// If false, whatever the node has applied is enough.
     pub linearizable: bool,
     pub min_version: Option<u64>,
-    /// How long to wait for `min_version`. Five seconds if it is not set, and on nodes that do not know this
-    /// field.
+    /// How long to wait for `min_version`. Five seconds if it is not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
     /// A conversation that was created after this version counts as absent. Nodes before protocol 21 ignore

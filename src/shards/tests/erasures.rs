@@ -121,11 +121,7 @@ async fn any_node_lists_what_was_erased() {
         let local = list(node, ErasuresQuery { is_local: true, ..query }).await;
         assert_eq!(local.erased.is_empty(), local.applied_entries < page.applied_entries, "{local:?}");
     }
-    // An older leader knows no erasures. Any other rejection says nothing.
-    let fail = |fault| cluster.net.faults.lock().push_back((Method::Erasures, fault));
-    fail(CallFault::Older);
-    assert_eq!(list(3, query).await, ErasurePage::default());
-    fail(CallFault::Rejected);
+    cluster.net.faults.lock().push_back((Method::Erasures, CallFault::Rejected));
     assert_eq!(list(3, query).await.erased.len(), 1);
 }
 

@@ -17,7 +17,7 @@ use crate::conversation::{
 use crate::metrics::Metrics;
 use crate::peer::{Beats, CallError};
 use crate::raft::{ReadFailure, WriteFailure};
-use crate::shards::remote::transport::{Method, RequestTransport, unknown_method};
+use crate::shards::remote::transport::{Method, RequestTransport};
 use crate::shards::routing::local::{Local, LocalReplica};
 use crate::shards::routing::placement::{GROUPS, Placement, group_of};
 use crate::shards::{Consistency, ReadOptions, Readiness, Shards, WriteError};
@@ -69,8 +69,6 @@ pub(super) enum CallFault {
     Lost,
     /// Not served: the node has no service for it.
     Rejected,
-    /// Not served: the node is older than the method.
-    Older,
     /// Gets these bytes as its response.
     Responded(&'static [u8]),
 }
@@ -371,7 +369,6 @@ impl RequestTransport for FakeLinks {
         match fault {
             Some(CallFault::NotSent) => return Err(CallError::NotSent("no link".into())),
             Some(CallFault::Rejected) => return Err(CallError::Rejected("no service".into())),
-            Some(CallFault::Older) => return Err(CallError::Rejected(unknown_method(method as u16))),
             Some(CallFault::Responded(bytes)) => return Ok(Bytes::from_static(bytes)),
             Some(CallFault::Lost) | None => {}
         }

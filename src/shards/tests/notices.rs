@@ -73,9 +73,9 @@ async fn another_source_takes_over_from_one_that_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listings_poll_while_the_source_is_older_or_cut_off() {
+async fn listings_poll_while_the_source_rejects_them_or_is_cut_off() {
     let (cluster, mut watcher) = waiting().await;
-    cluster.net.faults.lock().extend([(Method::ListNotice, CallFault::Older); 100]);
+    cluster.net.faults.lock().extend([(Method::ListNotice, CallFault::Rejected); 100]);
     reads(&mut watcher, 10 * SECOND).await;
     assert!(reads(&mut watcher, 20 * SECOND).await >= 9);
     cluster.net.faults.lock().clear();

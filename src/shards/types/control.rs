@@ -170,7 +170,7 @@ pub struct NodeStatus {
     pub incarnation: Option<u64>,
     /// The lowest and the highest version of the peer protocol that it speaks.
     pub protocol: (u16, u16),
-    /// `None` if it does not respond, or is of release 0.3.0.
+    /// `None` if it does not respond.
     pub disk: Option<DiskStatus>,
 }
 

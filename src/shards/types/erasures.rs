@@ -76,7 +76,8 @@ pub struct ErasuresQuery {
     pub group: u16,
     /// Only the erasures after this index of the group's log.
     pub after: u64,
-    /// Always 0, and ignored. Nodes of release 0.7.0 require the field.
+    /// Always 0, and ignored. Nodes of release 0.9.0 require the field.
+    #[serde(default)]
     pub since_ms: u64,
     /// No leader is needed: a replica responds with what it has applied.
     #[serde(default)]
@@ -91,7 +92,7 @@ pub struct ErasurePage {
     pub next: Option<u64>,
     /// All that was erased after this time is remembered.
     pub forgotten_ms: u64,
-    /// How many entries of the group's log the replica had applied. Older nodes do not report it.
+    /// How many entries of the group's log the replica had applied.
     #[serde(default)]
     pub applied_entries: Option<u64>,
     /// Whether the replica knows that it may lack entries that it had acknowledged.

@@ -46,7 +46,7 @@ pub struct WindowRead {
     #[serde(flatten)]
     pub query: WindowQuery,
     /// The sections of the caller's last response, in order. Those that are still in the window are
-    /// [reused](Window::reused), unless an older node serves the read.
+    /// [reused](Window::reused).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sections: Vec<SectionKey>,
     /// The model whose token counts apply.
@@ -158,7 +158,7 @@ pub struct Window {
     /// messages.
     #[serde(default)]
     pub reused: Vec<Reused>,
-    /// One for each of `messages`, to make new sections from. Empty if an older node planned the window.
+    /// One for each of `messages`, to make new sections from.
     #[serde(default)]
     pub(in crate::shards) fingerprints: Vec<Option<u64>>,
 }
@@ -295,7 +295,7 @@ pub struct EventsQuery {
     /// Leave out rewound events. They do not count for `tail_offset` or a negative `from_seq` either.
     #[serde(default, rename = "skip_taken_back")]
     pub skip_rewound: bool,
-    /// Add the token counts of the parts. Older hosts do not.
+    /// Add the token counts of the parts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_part_tokens: bool,
     /// Maximum number of events to return.
@@ -307,16 +307,15 @@ pub struct EventsQuery {
     pub selection: Option<Selection>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_versions: bool,
-    /// Of what `with_versions` adds, only `copy_of` and `is_trimmed` are needed. Older hosts add all.
+    /// Of what `with_versions` adds, only `copy_of` and `is_trimmed` are needed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_originals: bool,
-    /// Add the closed calls of a shared version. Older hosts do not.
+    /// Add the closed calls of a shared version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_closed_calls: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_other_texts: bool,
-    /// Read no bodies: each event has the placeholder that would replace it if it were lost. Older hosts
-    /// ignore this.
+    /// Read no bodies: each event has the placeholder that would replace it if it were lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub as_placeholders: bool,
     /// Return only the events that match. Without a selection, only the transcript is searched.
@@ -356,7 +355,7 @@ pub struct Search {
     /// If set, the terms may occur in different messages, and these have been found already. The scan ends
     /// when all are found, and its page has only the best match, without its body.
     pub found: Option<TermSet>,
-    /// Return every message that is scanned, for a caller that ranks them. Older hosts return only matches.
+    /// Return every message that is scanned, for a caller that ranks them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_all: bool,
     /// Identifies the user, as far as the request reveals one. Scans are shared fairly between searchers.

@@ -121,8 +121,7 @@ impl Exporter<'_> {
             let new: Vec<Location> = block.iter().copied().filter(|at| *at != Location::default()).collect();
             let found = self.store.bodies_uncached(id, &new)?;
             // Fail unless the receiver has confirmed that it lacks the body too: it may have the last good
-            // copy, which the snapshot would replace. A receiver of release 0.3.0, which accepts no gap,
-            // never confirms that.
+            // copy, which the snapshot would replace.
             let is_uncertain = found.is_transient || found.unreachable.contains(&self.receiver);
             if let Some(error) = found.lack(&new).filter(|_| is_uncertain) {
                 return Err(error);

@@ -36,14 +36,12 @@ pub(crate) mod method {
     pub(crate) const COMMITS: u16 = 8;
     pub(crate) const CONFIRM: u16 = 9;
     pub(crate) const CONFIRM_ALL: u16 = 10;
-    /// Since protocol 15.
     pub(crate) const BODIES: u16 = 11;
-    /// A compressed request of [`SNAPSHOT_BLOCKS`]. Since protocol 15.
+    /// A compressed request of [`SNAPSHOT_BLOCKS`].
     pub(crate) const SNAPSHOT_COMPRESSED: u16 = 12;
-    /// Since protocol 16.
     pub(crate) const BARRIER: u16 = 13;
     /// Asks a leader for read indexes. The request is encoded like that of [`CONFIRM_ALL`], but lists the
-    /// caller's own replicas and their votes. Since protocol 19.
+    /// caller's own replicas and their votes.
     pub(crate) const READ_INDEXES: u16 = 14;
 }
 
@@ -166,8 +164,7 @@ pub(crate) struct Appended {
     pub(crate) response: AppendResponse,
     /// Whether a client follows a conversation of the group on the follower's node.
     pub(crate) has_listeners: bool,
-    /// The index after the last entry of the follower's log. Only sent with a conflict, and not by older
-    /// releases.
+    /// The index after the last entry of the follower's log. Only sent with a conflict.
     pub(crate) next: Option<u64>,
 }
 
@@ -197,8 +194,7 @@ pub(crate) fn decode_append_response(body: &[u8]) -> Result<Appended, RecordErro
         3 => AppendResponse::HigherVote(reader.vote()?),
         _ => return Err(reader.error("unknown response")),
     };
-    // Older releases send neither field. Assume that such a node has clients that follow a conversation.
-    let has_listeners = reader.u8() != Ok(0);
+    let has_listeners = reader.u8()? != 0;
     Ok(Appended { response, has_listeners, next: reader.u64().ok() })
 }
 
@@ -298,16 +294,10 @@ pub(crate) fn encode_vote(to: Address, rpc: &VoteRequest<TypeConfig>) -> Bytes {
     out.into()
 }
 
-/// Decodes a vote request. After a leadership transfer, older releases omit the leader that requested it, so
-/// `followed` is used instead.
-pub(crate) fn decode_vote(
-    mut reader: Reader<'_>,
-    followed: Option<Vote>,
-) -> Result<VoteRequest<TypeConfig>, RecordError> {
+pub(crate) fn decode_vote(mut reader: Reader<'_>) -> Result<VoteRequest<TypeConfig>, RecordError> {
     let mut request = VoteRequest::new(reader.vote()?, reader.option_log_id()?);
     if reader.u8()? != 0 {
-        request.leadership_transfer_from =
-            if reader.rest().is_empty() { followed } else { Some(reader.vote()?) };
+        request.leadership_transfer_from = Some(reader.vote()?);
     }
     Ok(request)
 }

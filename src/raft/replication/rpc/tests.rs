@@ -68,7 +68,7 @@ proptest! {
         let open = || Address::split("test", &body).map(|(_, reader)| reader);
         if open().is_ok() {
             let _ = decode_append(&body, open().unwrap());
-            let _ = decode_vote(open().unwrap(), None);
+            let _ = decode_vote(open().unwrap());
             let _ = decode_transfer(open().unwrap());
             let _ = decode_begin(open().unwrap());
             let _ = decode_blocks(&body, open().unwrap());
@@ -104,15 +104,9 @@ fn small_messages_survive() {
     }
     for leadership_transfer in [false, true] {
         let mut request = VoteRequest::new(vote(7), Some(log_id(6, 5)));
-        let older =
-            [encode_vote(TO, &request).split_last().unwrap().1, &[leadership_transfer.into()]].concat();
         request.leadership_transfer_from = leadership_transfer.then(|| vote(6));
-        for (body, followed) in [(&encode_vote(TO, &request)[..], vote(5)), (&older, vote(6))] {
-            assert_eq!(
-                decode_vote(Address::split("test", body).unwrap().1, Some(followed)).unwrap(),
-                request
-            );
-        }
+        let body = encode_vote(TO, &request);
+        assert_eq!(decode_vote(Address::split("test", &body).unwrap().1).unwrap(), request);
         let response = VoteResponse::new(vote(7), None, leadership_transfer);
         assert_eq!(decode_vote_response(&encode_vote_response(&response)).unwrap(), response);
     }
@@ -180,10 +174,6 @@ fn golden_bytes() {
     let response = AppendResponse::Conflict;
     let conflict = Appended { response, has_listeners: false, next: Some(3) };
     assert_eq!(hex(&encode_append_response(&conflict)), "0102000300000000000000");
-    for (of_older_version, has_listeners) in [(&[1, 2][..], true), (&[1, 2, 0], false)] {
-        let expected = Appended { has_listeners, next: None, ..conflict.clone() };
-        assert_eq!(decode_append_response(of_older_version).unwrap(), expected);
-    }
     assert_eq!(hex(&encode_end(TO, 1, 2)), "010201030000000000000001000000000000000200000000000000");
     let commit = Commit { vote: vote(2), upto: log_id(2, 7) };
     assert_eq!(
