@@ -472,7 +472,7 @@ proptest! {
         let _ = append(&json!({"events": event}));
     }
 
-    /// A stored body means the same as what was sent.
+    /// A stored body means the same as what was sent, with its role trimmed.
     #[test]
     fn spliced_bodies_read_as_what_was_sent(
         role in ".{1,12}",
@@ -487,7 +487,12 @@ proptest! {
         let body = json!({"event": {"role": role, "parts": parts, "metadata": metadata}});
         let bytes = if pretty { serde_json::to_vec_pretty(&body) } else { serde_json::to_vec(&body) };
         let bytes = bytes.expect("JSON");
-        let sent: Value = serde_json::from_slice(&bytes).expect("JSON");
+        if role.trim().is_empty() {
+            prop_assert!(append_bytes(&bytes).is_err());
+            return Ok(());
+        }
+        let mut sent: Value = serde_json::from_slice(&bytes).expect("JSON");
+        sent["event"]["role"] = json!(role.trim());
         let stored = append_bytes(&bytes).expect("accepted");
         let read: Value = serde_json::from_str(&format!("{{{}}}", stored[0])).expect("JSON");
         prop_assert_eq!(&read, &sent["event"]);
