@@ -46,6 +46,7 @@ pub(crate) use self::shared::SharedStore;
 pub(crate) use self::snapshots::arrivals::Arrivals;
 pub(crate) use self::snapshots::block::{Block, by_block, completes, newest_erased};
 pub(crate) use self::snapshots::export::{Receiver, Resume};
+pub(crate) use self::snapshots::install::Extent;
 pub(crate) use self::snapshots::moves::Vacated;
 pub(crate) use self::snapshots::survey::{SealedUse, Survey};
 pub(crate) use self::state::watchers::{ERASED, Topic};

@@ -83,17 +83,6 @@ async fn a_copy_made_since_the_last_restore_marker_gets_back_what_it_lacks_and_w
     events_there(1).await;
     let (private, data) = (word(), cluster.members[2].node.data_dir().to_owned());
     client.create("private").await;
-    // A copy that records no commit of this group would pass for a new replica, which has nothing to wipe.
-    let created = "/v1/conversations/private?consistency=local&min_version=0";
-    restored.ask_until(Method::GET, created, None, |response| response.status == 200).await;
-    let checkpoints = async || restored.metric("fastpaca_checkpoint_seconds_count").await;
-    let before = checkpoints().await;
-    until("a checkpoint has the conversation", async || {
-        client.append("private", "more").await.expect(201);
-        // The first may have begun earlier.
-        checkpoints().await >= before + 2.0
-    })
-    .await;
     client.append("private", &private).await.expect(201);
     until("the node has the text", async || is_in_a_file(&data, &private)).await;
     // A node may be ready before it writes its restore marker, and a copy without the marker is rejected.

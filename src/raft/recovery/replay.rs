@@ -29,7 +29,7 @@ use crate::raft::log::group_log::GroupLog;
 use crate::raft::snapshots::snapshot::{self, Installed};
 use crate::raft::state_machine::apply_entry;
 use crate::raft::types::{self, LogId, ReplicaId};
-use crate::store::{Applied, GroupStore, StoreError};
+use crate::store::{Applied, Extent, GroupStore, StoreError};
 
 /// While the index is rebuilt, it is flushed each time this many bytes of the journal were read. This bounds
 /// the memory that a rebuild needs.
@@ -185,7 +185,7 @@ impl GroupReplay {
                 self.lack = Some(lacks(self.store.group(), here.map_or(0, |here| here + 1)));
                 return Ok(());
             }
-            let installed = Installed { base, applied: at, membership, frames };
+            let installed = Installed { extent: Extent::after(base), applied: at, membership, frames };
             installed.load(&self.store, &|at, len| payloads.read(at, len))?;
             self.is_waiting = false;
         }

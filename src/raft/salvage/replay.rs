@@ -18,7 +18,7 @@ use crate::conversation::{
 use crate::journal::{Journal, Position};
 use crate::raft::log::codec::{self, ENTRY_HEADER_BYTES, EntryKind};
 use crate::raft::types;
-use crate::store::{GroupStore, StoreError, completes};
+use crate::store::{Extent, GroupStore, StoreError, completes};
 
 /// A group's changes are written to its index after this many bytes of entries, which bounds their memory.
 const CHECKPOINT_BYTES: u64 = 1 << 20;
@@ -140,7 +140,9 @@ impl Replay<'_> {
             places.into_iter().map(|place| Ok((FrameLocation::from(place.0), self.read(place)?)));
         match kind {
             SnapshotKind::Local { .. } => self.store.install_local_snapshot(applied, membership, &mut blocks),
-            SnapshotKind::Received { base } => self.store.install(base, applied, membership, &mut blocks),
+            SnapshotKind::Received { base } => {
+                self.store.install(Extent::after(base), applied, membership, &mut blocks)
+            }
         }
     }
 

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
     use crate::conversation::{Action, Command, ErasuresDone, FrameLocation, Policy, Put};
     use crate::store::testing::{Fixture, id};
-    use crate::store::{Applied, Resume, completes};
+    use crate::store::{Applied, Extent, Resume, completes};
 
     /// The entries of a log that creates, changes and erases a few conversations. They have no messages,
     /// since there is no journal here.
@@ -216,7 +216,7 @@ mod tests {
             blocks.extend(second.export(base, resume.as_ref(), pace, usize::MAX));
 
             let mut blocks = blocks.into_iter().map(|block| Ok((FrameLocation::default(), block)));
-            target.store().install(base, at(snapshot), Bytes::new(), &mut blocks).unwrap();
+            target.store().install(Extent::after(base), at(snapshot), Bytes::new(), &mut blocks).unwrap();
             target.store().verify().unwrap();
             target.apply(end);
             second.apply(end);

@@ -33,17 +33,33 @@ use crate::store::{Applied, GroupStore, StoreError};
 /// Blocks with their locations in the journal.
 pub(crate) type Blocks<'a> = &'a mut dyn Iterator<Item = Result<(FrameLocation, Bytes), StoreError>>;
 
+/// What the blocks of a snapshot contain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// What changed after this log index, which the replica must have applied.
+    After(u64),
+    /// The group's whole state.
+    Whole,
+    /// The whole state, for a replica that never had an entry. No file has what was erased from that state.
+    First,
+}
+
+impl Extent {
+    pub(crate) fn after(base: Option<u64>) -> Extent {
+        base.map_or(Extent::Whole, Extent::After)
+    }
+}
+
 impl GroupStore {
-    /// Imports blocks that lie at the given locations in this node's journal. They are the group's whole
-    /// state or, with `base`, what changed after that log index. This replica must have applied `base`.
+    /// Imports blocks that lie at the given locations in this node's journal.
     pub(crate) fn install(
         &self,
-        base: Option<u64>,
+        extent: Extent,
         applied: Applied,
         membership: Bytes,
         blocks: Blocks<'_>,
     ) -> Result<(), StoreError> {
-        self.import(base, false, applied, membership, blocks)
+        self.import(extent, false, applied, membership, blocks)
     }
 
     /// Imports a local snapshot: the group's whole state, whose locations are already valid in this journal.
@@ -53,26 +69,28 @@ impl GroupStore {
         membership: Bytes,
         blocks: Blocks<'_>,
     ) -> Result<(), StoreError> {
-        self.import(None, true, applied, membership, blocks)
+        self.import(Extent::Whole, true, applied, membership, blocks)
     }
 
     fn import(
         &self,
-        base: Option<u64>,
+        extent: Extent,
         keeps_locations: bool,
         applied: Applied,
         membership: Bytes,
         blocks: Blocks<'_>,
     ) -> Result<(), StoreError> {
-        if base > self.applied().map(|at| at.index) {
-            return Err(StoreError::Block { group: self.group() });
+        if let Extent::After(base) = extent {
+            if self.applied().is_none_or(|at| at.index < base) {
+                return Err(StoreError::Block { group: self.group() });
+            }
+            // Save what is only in memory, since `replace` drops it.
+            while self.checkpoint()? {}
         }
-        // Save what is only in memory, since `replace` drops it.
-        while base.is_some() && self.checkpoint()? {}
         let had_state = self.applied().is_some();
-        let is_whole = base.is_none();
+        let is_whole = !matches!(extent, Extent::After(_));
         let lists = self.lists();
-        self.replace(is_whole, !had_state && !keeps_locations, |index, caches, previous| {
+        self.replace(is_whole, extent == Extent::First, |index, caches, previous| {
             if is_whole {
                 index.clear()?;
                 if had_state {

@@ -4,7 +4,7 @@ pub(super) mod arrivals;
 pub(super) mod block;
 mod copy;
 pub(super) mod export;
-mod install;
+pub(super) mod install;
 mod local_snapshot;
 pub(super) mod moves;
 mod seal;

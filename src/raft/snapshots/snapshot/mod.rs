@@ -18,7 +18,7 @@ use crate::journal::{FrameKind, Position};
 use crate::raft::log::codec;
 use crate::raft::log::log_store::LogStore;
 use crate::raft::types::{self, StoredMembership, TypeConfig};
-use crate::store::{Applied, Block, GroupStore, Receiver, StoreError};
+use crate::store::{Applied, Block, Extent, GroupStore, Receiver, StoreError};
 
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, GroupSnapshot>;
@@ -54,8 +54,7 @@ pub(crate) fn empty(store: &Arc<GroupStore>) -> Snapshot {
 /// Where the frames of a committed snapshot lie.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Installed {
-    /// The frames contain what changed after this log index. If `None`, they contain the whole state.
-    pub(crate) base: Option<u64>,
+    pub(crate) extent: Extent,
     pub(crate) applied: Applied,
     pub(crate) membership: Bytes,
     pub(crate) frames: Vec<(Position, u32)>,
@@ -72,7 +71,7 @@ impl Installed {
             let bytes = read(at, len)?;
             Ok((FrameLocation::from(at), bytes))
         });
-        store.install(self.base, self.applied, self.membership, &mut blocks)
+        store.install(self.extent, self.applied, self.membership, &mut blocks)
     }
 }
 
@@ -115,7 +114,10 @@ pub(crate) async fn install(
     let arrivals = import.take_arrivals();
     let (base, frames) = import.committed();
     let membership = commit[codec::SOME_LOG_ID_BYTES..].to_vec().into();
-    let installed = Installed { base, applied: at, membership, frames };
+    // Entries that were never applied are in the journal too, and may have been erased since.
+    let is_new = base.is_none() && store.applied().is_none() && log.with(|log| log.last().is_none());
+    let extent = if is_new { Extent::First } else { Extent::after(base) };
+    let installed = Installed { extent, applied: at, membership, frames };
     let installing = store.clone();
     let journal = log.journal().clone();
     let read = move |at: Position, len| journal.read(at.segment, at.offset, len);

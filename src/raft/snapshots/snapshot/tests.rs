@@ -3,9 +3,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::entry::RaftEntry;
 
 use super::*;
-use crate::conversation::{Action, ConversationId, FrameLocation, Switch};
+use crate::conversation::{Action, ConversationId, ErasuresDone, FrameLocation, Switch};
 use crate::journal::Disk;
 use crate::metrics::Metrics;
 use crate::raft::recovery;
@@ -64,7 +67,7 @@ async fn an_incomplete_snapshot_is_rejected() {
     let location = FrameLocation { segment: 0, offset: 0 };
     let mut damaged = blocks.into_iter().map(|block| Ok((location, block)));
     let (at, membership) = store.persisted_state();
-    let rejected = group_of(&target, 0).store.install(None, at.unwrap(), membership, &mut damaged);
+    let rejected = group_of(&target, 0).store.install(Extent::Whole, at.unwrap(), membership, &mut damaged);
     assert!(rejected.is_err());
     source.shutdown().await;
     target.shutdown().await;
@@ -269,7 +272,7 @@ async fn an_interrupted_install_is_finished_by_recovery() {
     let (base, frames) = import.committed();
     let last = frames[frames.len() - 2].0;
     let journal = node.journal.clone();
-    let installed = Installed { base, applied: at.unwrap(), membership, frames };
+    let installed = Installed { extent: Extent::after(base), applied: at.unwrap(), membership, frames };
     let interrupted = installed.load(store, &|at, len| {
         if at == last { Err(io::Error::other("killed")) } else { journal.read(at.segment, at.offset, len) }
     });
@@ -324,4 +327,33 @@ async fn copies_share_their_bodies_after_a_wipe_and_on_another_node() {
     assert_eq!(dump_all(&target, 1), dump_all(&source, 1));
     source.shutdown().await;
     target.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_replica_that_never_had_an_entry_skips_the_wipe_of_earlier_erasures() {
+    let from = tempfile::tempdir().unwrap();
+    let source = start(from.path()).await;
+    write(&source, 0, put()).await;
+    write(&source, 0, Action::Erase).await;
+    let group = group_of(&source, 0);
+    group.write(ErasuresDone::new(group.store.applied().unwrap().index, 2_000).encode()).await.unwrap();
+    source.checkpoint().await;
+    for has_entry in [false, true] {
+        let to = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = open_disk(to.path());
+        let settings = recovery_settings(to.path(), GROUPS);
+        let target = recovery::recover(&settings, &journal_options(), &disk, &Metrics::new()).unwrap();
+        let (store, log) = &target.groups[0];
+        let log = LogStore::new(0, target.journal.clone(), log.clone());
+        if has_entry {
+            // The entry is never applied, as if the node had stopped before it learnt of the commit.
+            let first = types::log_id(Applied { index: 0, ..group.store.applied().unwrap() });
+            log.begin_with(types::Entry::new_blank(first)).await.unwrap();
+        }
+        let snapshot = group.raft.get_snapshot().await.unwrap().unwrap();
+        install(store, &log, &snapshot.meta, snapshot.snapshot).await.unwrap();
+        assert_eq!(store.shared.wipes.due_at(Duration::ZERO).is_some(), has_entry);
+        target.journal.shutdown();
+    }
+    source.shutdown().await;
 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use crate::conversation::{
     Action, Due, EVENT_RUN, Fill, FillPart, FrameLocation, Outcome, Records, SourceRef, Uncopied,
 };
-use crate::store::Applied;
 use crate::store::testing::{Fixture, id};
+use crate::store::{Applied, Extent};
 
 const EVENTS: u64 = 900;
 
@@ -55,7 +55,7 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     let mut blocks = blocks.into_iter().map(|block| Ok((FrameLocation::default(), block)));
     let at = Applied { term: 1, leader: 1, index: here.index };
     let mut there = Fixture::new(0);
-    there.store.install(None, at, Bytes::new(), &mut blocks).unwrap();
+    there.store.install(Extent::Whole, at, Bytes::new(), &mut blocks).unwrap();
     there.store.verify().unwrap();
     assert_eq!(there.store.by_lookup_key(Due::Fork { group: 7, pin: 30 }).unwrap(), Some(id("fork")));
     there.index = here.index;

@@ -15,7 +15,7 @@ use crate::conversation::{EventRange, FrameLocation, GroupCommand, plan_events};
 use crate::journal::sim::{Rng, SimDisk};
 use crate::journal::{FrameKind, Journal, NewFrame, Options, ScanFrom};
 use crate::store::testing::{Fixture, id};
-use crate::store::{Applied, GroupStore, Receiver, Survey, Vacated};
+use crate::store::{Applied, Extent, GroupStore, Receiver, Survey, Vacated};
 
 const SEEDS: u64 = 40;
 /// Only so many blocks of a copy are followed by entries, since entries make conversations grow.
@@ -181,7 +181,10 @@ fn a_replica_that_a_snapshot_has_filled_has_the_same_history() {
             Ok(())
         });
         exported.unwrap();
-        follower.store.install(base, at, Bytes::new(), &mut blocks.into_iter().map(Ok)).unwrap();
+        follower
+            .store
+            .install(Extent::after(base), at, Bytes::new(), &mut blocks.into_iter().map(Ok))
+            .unwrap();
         world.check(leader, &follower.store, seed);
     });
 }
