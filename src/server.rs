@@ -316,7 +316,9 @@ impl Server {
         shards.promise_erasure(config.erase_within);
         // Long stops are normal for an embedded server, and its application expects expiries on time.
         if !config.is_embedded {
-            let stops = LongStops::at_start(&config.data_dir, membership.cluster().is_some());
+            let mut stops = LongStops::at_start(&config.data_dir, membership.cluster().is_some());
+            // Saved before the hold begins, so that a crash cannot extend it.
+            stops.save(&config.data_dir).await;
             shards.hold_expiries(stops.clone());
             tokio::spawn(stop.clone().run_until_cancelled_owned(stops.keep_saved(config.data_dir.clone())));
         }

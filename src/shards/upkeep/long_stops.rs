@@ -66,17 +66,22 @@ impl LongStops {
         releases.find(|release_ms| *release_ms > now_ms).unwrap_or(u64::MAX)
     }
 
-    /// Saves the starts, and notes from time to time that the node runs. Never returns.
+    /// Saves the starts, and that the node runs now.
+    pub async fn save(&mut self, data_dir: &Path) {
+        self.running_at_ms = now_ms();
+        let (path, json) = (data_dir.join(FILE), serde_json::to_vec(self));
+        let saved = tokio::task::spawn_blocking(move || files::replace(&path, &json?)).await;
+        // The node can go on: an outdated file only makes its next start hold more.
+        if let Err(error) = saved.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            warn!(event = "stops_not_saved", %error);
+        }
+    }
+
+    /// Notes from time to time that the node runs. Never returns.
     pub async fn keep_saved(mut self, data_dir: PathBuf) {
         loop {
-            self.running_at_ms = now_ms();
-            let (path, json) = (data_dir.join(FILE), serde_json::to_vec(&self));
-            let saved = tokio::task::spawn_blocking(move || files::replace(&path, &json?)).await;
-            // The node can go on: an outdated file only makes its next start hold more.
-            if let Err(error) = saved.unwrap_or_else(|error| Err(io::Error::other(error))) {
-                warn!(event = "stops_not_saved", %error);
-            }
             tokio::time::sleep(NOTE_INTERVAL).await;
+            self.save(&data_dir).await;
         }
     }
 }
