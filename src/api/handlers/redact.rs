@@ -20,7 +20,6 @@ use utoipa::ToSchema;
 
 use super::one_event::{at_least, check_generation, named, read_named};
 use super::queue;
-use super::store_summary::ForCopy;
 use crate::api::error::ApiError;
 use crate::api::error::body::Range;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
@@ -28,6 +27,7 @@ use crate::api::log_detail::Detail;
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
+use crate::api::wire::query::ForCopy;
 use crate::api::wire::response;
 use crate::conversation::{Action, ConversationId, Outcome, PROTOCOL_21, QueueRejection};
 use crate::formats::recall::quotes::{Quotes, Quoting};

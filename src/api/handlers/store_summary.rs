@@ -14,7 +14,7 @@ use crate::api::precondition::{self, Preconditions};
 use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::query::ForCopy;
 use crate::api::wire::request::{Compact, CompactOptions, Expected};
 use crate::api::wire::response;
 use crate::conversation::{
@@ -69,14 +69,6 @@ pub(crate) fn compact_doc() -> Operation {
         .takes(body::<schema::Compact>(), true)
         .responds(200, "Compacted.", body::<Compacted>())
         .fails(&[400, 404, 408, 409, 413, 415])
-}
-
-pub(crate) struct ForCopy(pub(super) bool);
-
-impl FromQuery for ForCopy {
-    fn from_query(params: &Query<'_>) -> Result<ForCopy, ApiError> {
-        params.is_for_copy().map(ForCopy)
-    }
 }
 
 /// A compaction as the client asked for it.

@@ -177,6 +177,15 @@ impl<A: FromQuery, B: FromQuery> FromQuery for (A, B) {
 }
 
 /// `consistency` and `min_version`.
+/// Whether the request has `copy=true`.
+pub(crate) struct ForCopy(pub bool);
+
+impl FromQuery for ForCopy {
+    fn from_query(params: &Query<'_>) -> Result<ForCopy, ApiError> {
+        params.is_for_copy().map(ForCopy)
+    }
+}
+
 impl FromQuery for ReadOptions {
     fn from_query(query: &Query<'_>) -> Result<ReadOptions, ApiError> {
         let choices = [("linearizable", Consistency::Linearizable), ("local", Consistency::Local)];

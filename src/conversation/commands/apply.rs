@@ -290,6 +290,23 @@ impl ChangeTo<'_> {
         Log::new(self.conversation, &self.entry.command.id, self.entry.outside)
     }
 
+    /// Applies `rewrite` to a copy of each change in the full runs. Returns the runs that it has changed.
+    pub(super) fn rewritten_runs(
+        &self,
+        rewrite: impl Fn(&mut Change),
+    ) -> Result<Vec<ChangeRun>, HistoryError> {
+        let mut runs = Vec::new();
+        for number in 0..self.conversation.full_change_runs {
+            let run = self.entry.outside.change_run(&self.entry.command.id, number)?;
+            let mut changes = run.changes().to_vec();
+            changes.iter_mut().for_each(&rewrite);
+            if changes != run.changes() {
+                runs.push(ChangeRun::new(number, run.before(), changes));
+            }
+        }
+        Ok(runs)
+    }
+
     pub(super) fn rules(&self) -> Rules {
         self.entry.command.rules
     }

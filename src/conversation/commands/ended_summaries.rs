@@ -32,11 +32,11 @@ impl EndedSummaries {
     pub(super) fn ranges(&self) -> Vec<(u64, u64)> {
         self.ranges.values().copied().collect()
     }
+}
 
-    fn remove_from(&self, changes: &mut [Change]) {
-        for change in changes.iter_mut().filter(|change| self.ranges.contains_key(&change.version)) {
-            change.kind = ChangeKind::EndedSummary;
-        }
+fn end_if_among(ranges: &BTreeMap<u64, (u64, u64)>, change: &mut Change) {
+    if ranges.contains_key(&change.version) {
+        change.kind = ChangeKind::EndedSummary;
     }
 }
 
@@ -74,21 +74,13 @@ impl ChangeTo<'_> {
                 in_force.read(&kind);
             }
         }
-        let mut ended = EndedSummaries { ranges, runs: Vec::new(), in_force: in_force.finish() };
-        for number in 0..self.conversation.full_change_runs {
-            let run = log.history.change_run(log.id, number)?;
-            let mut changes = run.changes().to_vec();
-            ended.remove_from(&mut changes);
-            if changes != run.changes() {
-                ended.runs.push(ChangeRun::new(number, run.before(), changes));
-            }
-        }
-        Ok(Some(ended))
+        let runs = self.rewritten_runs(|change| end_if_among(&ranges, change))?;
+        Ok(Some(EndedSummaries { ranges, runs, in_force: in_force.finish() }))
     }
 
     /// Returns the full runs that have changed.
     pub(super) fn end_summaries(&mut self, ended: EndedSummaries) -> Vec<ChangeRun> {
-        ended.remove_from(&mut self.conversation.changes);
+        self.conversation.changes.iter_mut().for_each(|change| end_if_among(&ended.ranges, change));
         self.conversation.summaries = ended.in_force;
         ended.runs
     }

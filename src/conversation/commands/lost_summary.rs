@@ -7,7 +7,7 @@ use super::apply::{ChangeTo, Effects};
 use super::outcome::Outcome;
 use crate::messages::message::{MessageMeta, NewMessage};
 use crate::record::rejection::Stopped;
-use crate::record::runs::{Change, ChangeKind, ChangeRun, History, HistoryError, Summary};
+use crate::record::runs::{Change, ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
 
 impl Conversation {
@@ -56,15 +56,7 @@ impl ChangeTo<'_> {
                 in_summary(summary);
             }
         };
-        let mut replaced_changes = Vec::new();
-        for number in 0..self.conversation.full_change_runs {
-            let run = entry.outside.change_run(&entry.command.id, number)?;
-            let mut changes = run.changes().to_vec();
-            changes.iter_mut().for_each(in_change);
-            if changes != run.changes() {
-                replaced_changes.push(ChangeRun::new(number, run.before(), changes));
-            }
-        }
+        let replaced_changes = self.rewritten_runs(in_change)?;
         self.conversation.summaries.iter_mut().for_each(in_summary);
         self.conversation.changes.iter_mut().for_each(in_change);
         self.conversation.changed_index = entry.index;
