@@ -30,6 +30,8 @@ use crate::shards::{Consistency, EventPage, EventsQuery, ReadError, ReadOptions,
 const CHUNK_EVENTS: usize = 1_000;
 /// Bytes of message bodies that are read in one batch (at least one event).
 const CHUNK_BYTES: u64 = 256 << 10;
+/// About how many bytes a line adds to its message.
+const FIELDS_BYTES: usize = 128;
 
 /// The version at which the exported conversation began. A client that saw a lower one saw an earlier
 /// generation.
@@ -143,7 +145,8 @@ impl Export {
             self.has_more = false;
             return;
         };
-        let mut lines = Json::with_capacity(CHUNK_BYTES as usize);
+        let mut lines =
+            Json::with_capacity(page.events.iter().map(|event| event.body.len() + FIELDS_BYTES).sum());
         for stored in &page.events {
             let Some(mut event) = self.viewer.event(stored) else { continue };
             // Other views hide parts, whose sizes the counts would reveal.
