@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::merged_ids::{Found, MergedIds};
 use super::newest;
 use crate::conversation::{ConversationId, Description, field_texts};
 use crate::shards::blocking::run_blocking;
@@ -22,15 +23,12 @@ use crate::shards::types::lists::ListShare;
 use crate::shards::{
     Consistency, ListOrder, ListPage, ListPosition, ListQuery, ReadError, Shards, Unavailable,
 };
-use crate::store::GroupStore;
+use crate::store::{GroupStore, StoreError};
 
-/// About how many conversations a page with a filter looks at, in all groups together.
+/// The most conversations that a node looks at for its part of a page.
 pub(super) const SCANNED_MAX: usize = 2_000;
 /// A node ends its part of a page once metadata and policies take more than this.
 pub(super) const SHARE_BYTES_MAX: usize = 4 << 20;
-
-/// Ids, each with the group it was found in.
-type Found<'a> = Vec<(ConversationId, &'a Arc<GroupStore>)>;
 
 /// Where to list groups, by the nodes that host them.
 #[derive(Default)]
@@ -236,18 +234,26 @@ fn share_by_id(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<L
     let replicas = groups.iter().map(|group| local.replica(*group));
     let stores = replicas.map(|replica| Some(replica?.store().clone())).collect::<Option<Vec<_>>>();
     let stores = stores.ok_or(Unavailable::NotHosted)?;
-    let (ids, mut upto) = match few_ids(&stores, query)? {
-        Some(ids) => (ids, None),
-        None => ids_after(&stores, query)?,
-    };
+    match few_ids(&stores, query)? {
+        Some(ids) => share_of(ids.into_iter().map(Ok), query),
+        None => share_of(MergedIds::of(&stores, query)?, query),
+    }
+}
+
+/// Describes the conversations that match, until the page is full or has looked at enough of them.
+fn share_of<'a>(
+    ids: impl Iterator<Item = Result<Found<'a>, StoreError>>,
+    query: &ListQuery,
+) -> Result<ListShare, ReadError> {
     let mut share = ListShare::default();
     let mut bytes = 0;
     let mut last = None;
-    for (id, store) in ids {
-        if share.conversations.len() == query.limit || bytes > SHARE_BYTES_MAX {
-            upto = last;
+    for (looked, found) in ids.enumerate() {
+        if share.conversations.len() == query.limit || bytes > SHARE_BYTES_MAX || looked == SCANNED_MAX {
+            share.upto = last.map(|id| ListPosition::new(0, id));
             break;
         }
+        let (id, store) = found?;
         last = Some(id.clone());
         let Some(description) = store.peek(&id, |conversation, _| conversation.describe_in_list())? else {
             continue;
@@ -257,60 +263,24 @@ fn share_by_id(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<L
             share.conversations.push((id, description));
         }
     }
-    share.upto = upto.map(|id| ListPosition::new(0, id));
     Ok(share)
 }
 
 /// Returns the IDs after the cursor of all conversations that can match. `None` unless the store's lists can
 /// supply these IDs and there are few of them.
-fn few_ids<'a>(stores: &'a [Arc<GroupStore>], query: &ListQuery) -> Result<Option<Found<'a>>, ReadError> {
+fn few_ids<'a>(
+    stores: &'a [Arc<GroupStore>],
+    query: &ListQuery,
+) -> Result<Option<Vec<Found<'a>>>, ReadError> {
     let Some(any) = stores.first() else { return Ok(None) };
     let Some(positions) = newest::few(any.lists(), query)? else { return Ok(None) };
     let stores: BTreeMap<u16, &Arc<GroupStore>> = stores.iter().map(|store| (store.group(), store)).collect();
     let ids = positions.iter().map(ListPosition::id);
     let ids = ids.filter(|id| has_prefix(query, id) && query.cursor.as_ref().is_none_or(|at| *id > at.id()));
-    let mut found: Found<'_> = ids.filter_map(|id| Some((id.clone(), *stores.get(&group_of(id))?))).collect();
+    let mut found: Vec<Found<'_>> =
+        ids.filter_map(|id| Some((id.clone(), *stores.get(&group_of(id))?))).collect();
     found.sort_unstable_by(|a, b| a.0.cmp(&b.0));
     Ok(Some(found))
-}
-
-/// Returns the ids after the cursor from all these groups, in order, each with its group. Also returns the id
-/// up to which none is missing.
-fn ids_after<'a>(
-    stores: &'a [Arc<GroupStore>],
-    query: &ListQuery,
-) -> Result<(Found<'a>, Option<ConversationId>), ReadError> {
-    let prefix = query.prefix.as_deref().unwrap_or("");
-    let after = query.cursor.as_ref().map(|position| position.id().as_str());
-    let per_group = ids_per_group(query);
-    let mut ids = Vec::new();
-    // A group that returned a full page may have more ids after its last one. So ids are complete only up to
-    // the smallest such last id.
-    let mut upto: Option<ConversationId> = None;
-    for store in stores {
-        let found = store.ids_after(prefix, after, per_group)?;
-        if found.len() == per_group {
-            let last = found.last().cloned();
-            upto = match (upto, last) {
-                (Some(upto), Some(last)) => Some(upto.min(last)),
-                (upto, last) => upto.or(last),
-            };
-        }
-        ids.extend(found.into_iter().map(|id| (id, store)));
-    }
-    if let Some(upto) = &upto {
-        ids.retain(|(id, _)| id <= upto);
-    }
-    ids.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-    Ok((ids, upto))
-}
-
-/// How many ids to read from each group. Ids are spread evenly, so without a filter each group has only a few
-/// ids of a page. If a group has more, the page just ends earlier.
-fn ids_per_group(query: &ListQuery) -> usize {
-    let most = SCANNED_MAX / usize::from(GROUPS) + 16;
-    let is_filtered = query.status.is_some() || !query.metadata.is_empty() || !query.not_metadata.is_empty();
-    if is_filtered { most } else { most.min(query.limit / 32 + 5) }
 }
 
 /// Merges the parts, up to the first position at which one of them ends.
@@ -348,24 +318,4 @@ pub(super) fn matches(query: &ListQuery, description: &Description) -> bool {
     let found = field_texts(&description.metadata, filters().map(|(key, _)| key.as_str()));
     let has = found.iter().zip(filters()).map(|(texts, (_, value))| texts.iter().any(|text| text == value));
     has.enumerate().all(|(at, has)| has == (at < query.metadata.len()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_reads_ids_by_its_limit_and_is_full() {
-        let ids = (0..20_000).map(|n| ConversationId::parse(&format!("chat-{n:05}")).unwrap());
-        let groups: Vec<u16> = ids.map(|id| group_of(&id)).collect();
-        for (limit, read_max) in [(1, 1_280), (20, 1_280), (100, 2_048), (1_000, 5_888)] {
-            let per_group = ids_per_group(&ListQuery { limit, ..ListQuery::default() });
-            assert!(per_group * usize::from(GROUPS) <= read_max, "limit {limit}");
-            for page in groups.chunks(limit) {
-                let mut counts = BTreeMap::<u16, usize>::new();
-                page.iter().for_each(|group| *counts.entry(*group).or_default() += 1);
-                assert!(counts.values().all(|count| *count <= per_group), "a page of {limit} ends early");
-            }
-        }
-    }
 }

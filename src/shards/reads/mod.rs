@@ -11,6 +11,7 @@ pub(super) mod fork;
 mod list;
 pub(super) mod list_notices;
 pub(super) mod list_watcher;
+mod merged_ids;
 mod newest;
 pub(super) mod read;
 pub(super) mod recount;

@@ -62,7 +62,7 @@ impl GroupStore {
         let _index = self.index_lock.lock();
         let state = self.lock_readable()?;
         let applied = state.progress.applied().map_or(0, |at| at.index);
-        let mut ids: Vec<ConversationId> = state.records.unsaved_ids().cloned().collect();
+        let mut ids: Vec<ConversationId> = state.records.created_from("").cloned().collect();
         let log = state.erasures.clone();
         drop(state);
         for head in self.index.heads_from("") {

@@ -166,10 +166,12 @@ impl GroupStore {
         let state = self.lock_readable()?;
         let wanted =
             |id: &ConversationId| id.as_str().starts_with(prefix) && after.is_none_or(|a| id.as_str() > a);
-        let mut ids: Vec<ConversationId> =
-            state.records.unsaved_ids().filter(|id| wanted(id)).cloned().collect();
+        let from = after.map_or(prefix, |a| a.max(prefix));
+        // The first may be `after` itself.
+        let created = state.records.created_from(from).take(limit.saturating_add(1));
+        let mut ids: Vec<ConversationId> = created.filter(|id| wanted(id)).cloned().collect();
         let mut indexed = 0;
-        for head in self.index.heads_from(after.map_or(prefix, |a| a.max(prefix))) {
+        for head in self.index.heads_from(from) {
             let id = head?.id;
             if !id.as_str().starts_with(prefix) {
                 break;

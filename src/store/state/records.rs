@@ -1,6 +1,7 @@
 //! Conversation records in memory: those changed since the last checkpoint, and a cache of others.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -233,6 +234,9 @@ impl LiveRecord {
 #[derive(Default)]
 pub(in crate::store) struct LiveRecords {
     by_id: HashMap<ConversationId, Box<LiveRecord>>,
+    /// The conversations that the index does not have yet. Listings read them in order, without a walk over
+    /// the whole cache.
+    created: BTreeSet<ConversationId>,
     loads_since_sweep: usize,
 }
 
@@ -287,6 +291,7 @@ impl LiveRecords {
         id: ConversationId,
         created: Box<LiveRecord>,
     ) -> &mut LiveRecord {
+        self.created.insert(id.clone());
         self.by_id.entry(id).or_insert(created)
     }
 
@@ -297,6 +302,7 @@ impl LiveRecords {
         memory: &RecordMemory,
     ) -> Option<Box<LiveRecord>> {
         let mut erased = self.by_id.remove(id)?;
+        self.created.remove(id);
         erased.set_bytes(memory, 0);
         Some(erased)
     }
@@ -306,9 +312,9 @@ impl LiveRecords {
         self.by_id.iter().map(|(id, live)| (id, live.conversation()))
     }
 
-    /// Ids of the conversations that the index may not have.
-    pub(in crate::store) fn unsaved_ids(&self) -> impl Iterator<Item = &ConversationId> {
-        self.by_id.iter().filter(|(_, live)| live.is_dirty || live.is_writing).map(|(id, _)| id)
+    /// The IDs that the index may not have, in order, from `text` on.
+    pub(in crate::store) fn created_from(&self, text: &str) -> impl Iterator<Item = &ConversationId> {
+        self.created.range::<str, _>((Included(text), Unbounded))
     }
 
     /// Returns all records that changed since the last checkpoint, encoded. They stay in memory until
@@ -329,8 +335,10 @@ impl LiveRecords {
     /// `written` are the records that the index has now.
     pub(in crate::store) fn end_checkpoint(&mut self, written: &[(ConversationId, Bytes)]) {
         for (id, _) in written {
-            if let Some(live) = self.by_id.get_mut(id) {
+            // A record that is not being written was created again meanwhile.
+            if let Some(live) = self.by_id.get_mut(id).filter(|live| live.is_writing) {
                 live.is_writing = false;
+                self.created.remove(id);
             }
         }
     }
@@ -361,6 +369,7 @@ impl LiveRecords {
     }
 
     pub(super) fn clear(&mut self, memory: &RecordMemory) {
+        self.created.clear();
         self.by_id.drain().for_each(|(_, mut live)| live.set_bytes(memory, 0));
     }
 }
