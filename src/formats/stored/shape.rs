@@ -214,8 +214,9 @@ pub(crate) fn can_be_item(kind: &str, id: Option<&str>) -> bool {
 
 /// Whether this is the `type` of a known item of OpenAI Responses that is not a message.
 pub(crate) fn is_item(kind: &str) -> bool {
-    const OTHERS: [&str; 12] = [
+    const OTHERS: [&str; 13] = [
         "additional_tools",
+        "agent_message",
         "compaction",
         "compaction_trigger",
         "configuration_update",
