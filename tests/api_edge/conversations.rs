@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use fastpaca::conversation::ConversationId;
+use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -355,6 +357,21 @@ async fn the_newest_conversations_come_first() {
         assert_eq!(rest, left);
         assert_eq!(ids(&client, &query).await[0], moved);
     }
+}
+
+#[tokio::test]
+async fn a_page_is_full_although_its_ids_are_in_one_group() {
+    let client = Client::shared();
+    let prefix = fresh("skewed");
+    let is_in_first_group = |id: &String| group_of(&ConversationId::parse(id).unwrap()) == 0;
+    let all = Vec::from_iter((0..).map(|n| format!("{prefix}:{n:06}")).filter(is_in_first_group).take(25));
+    for id in &all {
+        client.create(id).await;
+    }
+    let query = format!("?prefix={prefix}:&limit=20");
+    let page = list(&client, &query).await.expect(200).json;
+    assert_eq!(page["conversations"].as_array().unwrap().len(), 20);
+    assert_eq!(ids(&client, &query).await, all);
 }
 
 async fn list(client: &Client, query: &str) -> support::client::Response {

@@ -493,7 +493,7 @@ mod tests {
         blocks: &[Bytes],
     ) -> Result<(), StoreError> {
         let mut blocks = blocks.iter().map(|block| Ok((FrameLocation::default(), block.clone())));
-        store.import(base.map(|base| base.index), true, at, Bytes::new(), &mut blocks)
+        store.import(Extent::after(base.map(|base| base.index)), true, at, Bytes::new(), &mut blocks)
     }
 
     #[test]
@@ -574,7 +574,7 @@ mod tests {
                 }
                 Ok((FrameLocation::default(), block.clone()))
             });
-            store.import(Some(at.index), true, at, Bytes::new(), &mut blocks)
+            store.import(Extent::After(at.index), true, at, Bytes::new(), &mut blocks)
         });
         assert!(matches!(installed, Ok(UnlockedRead::Done(Some(Ok(()))))), "{installed:?}");
         assert_eq!(*store.with_view(|view| view.event_run(&id, 1)).unwrap(), new);

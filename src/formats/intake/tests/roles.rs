@@ -27,6 +27,12 @@ fn a_row_without_a_role_is_rejected_with_the_cause() {
 }
 
 #[test]
+fn a_message_between_agents_is_a_known_item() {
+    let sent = r#"{"type":"agent_message","author":"/root","recipient":"/root/a","content":[]}"#;
+    assert_eq!(role(sent, None).unwrap(), "assistant");
+}
+
+#[test]
 fn an_unknown_item_needs_its_format() {
     for (sent, expected) in [
         (r#"{"type":"hologram","id":"ho_1"}"#, "assistant"),
