@@ -108,7 +108,7 @@ pub(super) fn nested_tokens(object: &Map<String, Value>, model: &Model) -> Optio
     // itself an image and has a link is an image.
     let is_file = matches!(kind, "file" | "document");
     let has = |keys: &[&str]| keys.iter().any(|key| object.contains_key(*key));
-    let is_linked = has(&["url"]) && (!is_file || has(&MEDIA_TYPES)) || has(&["uri"]) && has(&["mime_type"]);
+    let is_linked = has(&["url"]) && (!is_file || has(&MEDIA_TYPES));
     let is_inside = object.get(kind).is_some_and(|content| content.is_object() || !is_file);
     let is_part = !WORDS.contains(&kind) || has(&CARRIERS) || is_linked || is_inside;
     if is_part { part_tokens(object, model) } else { None }

@@ -109,11 +109,12 @@ impl<'a> Visible<'a> {
         }
         let encrypted =
             part.iter_mut().map(|(key, value)| encrypted::take(key, value)).fold(0, u32::saturating_add);
+        let linked = take_linked_results(&mut part, model);
         let mut shown = out_of_envelope(part);
         // SDKs dump unset fields as null.
         shown.retain(|key, value| !HIDDEN_KEYS.contains(&key.as_str()) && !value.is_null());
         let binaries = shown.values_mut().map(|value| take_binaries(value, model));
-        let other_tokens = binaries.fold(encrypted, u32::saturating_add);
+        let other_tokens = binaries.fold(encrypted.saturating_add(linked), u32::saturating_add);
         Visible { text: Cow::Owned(fields_text(&shown)), other_tokens, is_citable }
     }
 
@@ -193,6 +194,21 @@ fn fields_text(part: &Map<String, Value>) -> String {
         }
     }
     text
+}
+
+/// Removes the linked files among the content of a result of Gemini's Interactions API, and returns their
+/// cost. Anywhere else, an object with a `uri` is data, such as a row in a list of files.
+fn take_linked_results(part: &mut Map<String, Value>, model: &Model) -> u32 {
+    let is_result = part.get("type").is_some_and(|kind| kind == "function_result");
+    let Some(Value::Array(content)) = part.get_mut("result").filter(|_| is_result) else { return 0 };
+    let mut tokens = 0_u32;
+    content.retain(|block| {
+        let linked = block.as_object().filter(|block| block.get("uri").is_some_and(Value::is_string));
+        let cost = linked.and_then(|block| media::part_tokens(block, model));
+        tokens = tokens.saturating_add(cost.unwrap_or(0));
+        cost.is_none()
+    });
+    tokens
 }
 
 /// Replaces binary content in `value` by null and returns its cost. The JSON parser has limited the depth of

@@ -162,6 +162,19 @@ fn signatures_count_only_as_far_as_they_are_reasoning() {
 }
 
 #[test]
+fn a_link_counts_as_a_file_only_as_the_content_of_a_result() {
+    let estimator = Estimator::parse("gemini-3-flash").unwrap();
+    let tokens = |sent: Value| estimator.measure_stored(&stored(&sent, None)).unwrap().total;
+    let files = json!([{"type": "image", "mime_type": "image/png", "uri": "https://example.com/a.png"}]);
+    let step = |result: &Value| json!({"type": "function_result", "call_id": "a", "result": result});
+    let listing = json!({"files": files});
+    assert!(tokens(step(&files)) > 200);
+    assert!(tokens(step(&listing)) < 100);
+    let response = json!({"functionResponse": {"name": "list", "response": listing}});
+    assert!(tokens(json!({"role": "user", "parts": [response]})) < 100);
+}
+
+#[test]
 fn only_the_input_of_one_request_is_a_bill() {
     for (usage, billed) in [
         (json!({"total_input_tokens": 90, "total_tool_use_tokens": 0}), Some(90)),
