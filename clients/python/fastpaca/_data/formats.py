@@ -153,7 +153,8 @@ def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
         contents = [field(candidate, "content") for candidate in (field(response, "candidates") or [])[:1]]
         return [content for content in contents if field(content, "parts")], usage
     if format == "gemini-interactions" and field(response, "steps", "status") is not None:
-        return list(field(response, "steps") or []), usage
+        # The steps may repeat the input, which is stored already.
+        return [step for step in field(response, "steps") or [] if field(step, "type") != "user_input"], usage
     raise TypeError(
         f"expected a whole response in the format {format!r}, but got {response!r:.80}. Streams need reply()."
     )

@@ -24,7 +24,10 @@ function readResponse(response: unknown, format: Format): Read {
     const message = candidates?.[0]?.content;
     return { messages: message?.parts?.length ? [message] : [], usage: usageMetadata };
   }
-  if (format === "gemini-interactions" && (steps || status)) return { messages: steps ?? [], usage };
+  if (format === "gemini-interactions" && (steps || status)) {
+    // The steps may repeat the input, which is stored already.
+    return { messages: (steps ?? []).filter((step: { type?: string }) => step.type !== "user_input"), usage };
+  }
   throw new TypeError(`expected a whole response in the format ${format}. Streams need reply().`);
 }
 
