@@ -60,6 +60,13 @@ def test_complete_warns_of_a_retry_and_appends_the_response_with_its_receipt_and
     assert "~same" in stored["metadata"]["window"]["receipt"]
 
 
+def test_the_input_that_an_interaction_repeats_is_not_stored_again(fastpaca):
+    chat = begun(fastpaca, "gemini-interactions")
+    repeated = {"type": "user_input", "content": [{"type": "text", "text": "Two"}]}
+    chat.complete(model({"status": "completed", "steps": [repeated, model_output("Seven")]}))
+    assert [event["parts"][0]["text"] for event in chat.events()] == ["One", "Yes", "Two", "Seven"]
+
+
 def test_an_asynchronous_function_is_awaited(fastpaca):
     async def call(request):
         return RESPONSES["anthropic"]

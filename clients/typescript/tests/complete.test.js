@@ -38,6 +38,14 @@ for (const [format, response] of Object.entries({
   });
 }
 
+test("the input that an interaction repeats is not stored again", async () => {
+  const chat = await begun({ format: "gemini-interactions" });
+  const step = (type, text) => ({ type, content: [{ type: "text", text }] });
+  await chat.complete(() => ({ steps: [step("user_input", "Two"), step("model_output", "Seven")] }));
+  const texts = (await all(chat.events())).map((event) => event.parts[0].text);
+  assert.deepEqual(texts, ["One", "Yes", "Two", "Seven"]);
+});
+
 for (const [how, call] of Object.entries({
   complete: (chat, fail) => chat.complete(fail),
   reply: async (chat, fail) => (await chat.reply(async () => fail(await chat.request()))).wait(),
