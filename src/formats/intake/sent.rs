@@ -152,7 +152,10 @@ impl<'a> Sent<'a> {
     }
 
     fn why_no_role(&self) -> Rejected {
-        if let Some((_, message)) = RESPONSES.iter().find(|(field, _)| self.extra_field(field).is_some()) {
+        // A tool's result has an `output` too.
+        let is_result = self.extra_field("call_id").or(self.extra_field("callId")).is_some();
+        let response = RESPONSES.iter().find(|(field, _)| self.extra_field(field).is_some());
+        if let Some((_, message)) = response.filter(|_| !is_result) {
             return Rejected(format!(" is a response, not a message: append {message}"));
         }
         let kind = self.kind();

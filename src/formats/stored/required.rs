@@ -28,6 +28,8 @@ pub(crate) fn is_complete(format: Format, kind: &str, part: &Object<'_>) -> bool
         _ if kind == "text" => is_text(kind),
         Format::OpenaiChat => match kind {
             "refusal" => is_text(kind),
+            // vLLM takes media from its cache by their `uuid`.
+            _ if has(&["uuid"]) && (kind.ends_with("_url") || kind == "input_audio") => true,
             "image_url" | "video_url" | "audio_url" => is_text(kind) || has_within(kind, &["url"]),
             "input_audio" => is_text(kind) || has_within(kind, &["data", "url"]),
             "file" if part.has(kind) => has_within(kind, &["file_id", "file_data", "file_url"]),
@@ -38,7 +40,7 @@ pub(crate) fn is_complete(format: Format, kind: &str, part: &Object<'_>) -> bool
             "input_text" | "output_text" => is_text("text"),
             "input_image" => is_text("image_url") || has(&["file_id"]),
             "input_file" => has(&["file_id", "file_data", "file_url"]),
-            "input_audio" => has(&[kind, "data", "audio_url"]),
+            "input_audio" => has(&[kind, "data", "audio_url", "file_id"]),
             "program" | "program_output" | "item_reference" => has(&["id", "call_id"]),
             // A client that stores nothing at OpenAI may drop the IDs of calls that OpenAI has run.
             _ if kind.ends_with("_call") => has(&["id", "call_id", "status", "name", "arguments", "action"]),

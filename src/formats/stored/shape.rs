@@ -214,12 +214,13 @@ pub(crate) fn can_be_item(kind: &str, id: Option<&str>) -> bool {
 
 /// Whether this is the `type` of a known item of OpenAI Responses that is not a message.
 pub(crate) fn is_item(kind: &str) -> bool {
-    const OTHERS: [&str; 13] = [
+    const OTHERS: [&str; 15] = [
         "additional_tools",
         "agent_message",
         "compaction",
         "compaction_trigger",
         "configuration_update",
+        "current_time_reminder",
         "item_reference",
         "mcp_approval_request",
         "mcp_approval_response",
@@ -227,9 +228,11 @@ pub(crate) fn is_item(kind: &str) -> bool {
         "program",
         "program_output",
         "reasoning",
+        "reasoning_deadline",
         "tool_search_output",
     ];
-    kind.ends_with("_call") && kind != "tool_call" || kind.ends_with("_call_output") || OTHERS.contains(&kind)
+    let is_of_tool = kind.ends_with("_call") && kind != "tool_call" || kind.ends_with("_call_output");
+    is_of_tool || kind.starts_with("openrouter:") || OTHERS.contains(&kind)
 }
 
 /// What a message shows about its format.

@@ -27,9 +27,15 @@ fn a_row_without_a_role_is_rejected_with_the_cause() {
 }
 
 #[test]
-fn a_message_between_agents_is_a_known_item() {
-    let sent = r#"{"type":"agent_message","author":"/root","recipient":"/root/a","content":[]}"#;
-    assert_eq!(role(sent, None).unwrap(), "assistant");
+fn the_newer_items_of_openai_and_openrouter_need_no_format() {
+    for sent in [
+        r#"{"type":"agent_message","author":"/root","recipient":"/root/a","content":[]}"#,
+        r#"{"type":"reasoning_deadline","id":"a","reason":"activated"}"#,
+        r#"{"type":"current_time_reminder","id":"a","current_time":"noon"}"#,
+        r#"{"type":"openrouter:shell","id":"a","call_id":"c","output":[]}"#,
+    ] {
+        assert_eq!(role(sent, None).as_deref(), Ok("assistant"), "{sent}");
+    }
 }
 
 #[test]

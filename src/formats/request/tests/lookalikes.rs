@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::rare::{asked, bodies, said, user_message};
 use super::sdk::stored;
-use super::{changes, made, messages, shown};
+use super::{changes, made, messages, shown, written};
 use crate::Format;
 
 fn text() -> Value {
@@ -53,6 +53,21 @@ fn a_picture_of_another_product_is_translated() {
             let expected = asked(&picture(json!({"type": "image", "url": url})), format);
             assert_eq!(asked(&picture(part.clone()), format), expected, "{part} in {format:?}");
         }
+    }
+}
+
+#[test]
+fn media_that_only_an_id_refers_to_are_copied() {
+    for (format, mut part) in [
+        (Format::OpenaiResponses, json!({"type": "input_audio", "file_id": "f"})),
+        (Format::OpenaiChat, json!({"type": "image_url", "image_url": null, "uuid": "u"})),
+        (Format::OpenaiChat, json!({"type": "input_audio", "input_audio": null, "uuid": "u"})),
+    ] {
+        let sent = said("user", json!([part]));
+        let request = written(&shown(&[stored(&sent, Some(format))]), format, false).unwrap();
+        // No request has the unset fields of a part.
+        part.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+        assert_eq!(messages(&request), [said("user", json!([part]))]);
     }
 }
 
