@@ -14,7 +14,7 @@ const DOCUMENTS: [&str; 6] = [
     "application/vnd.openxmlformats-officedocument.",
 ];
 
-/// Whether the API rejects the type of this file. It finds out the type of a link by itself.
+/// Whether the API rejects this file's media type. A linked file needs none, because the API detects it.
 pub(crate) fn rejects(media: &Media<'_>) -> bool {
     match media.kind {
         _ if media.mime.is_empty() => media.bytes() > 0,
