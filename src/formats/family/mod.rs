@@ -174,6 +174,8 @@ pub struct Model {
     pub binding: Option<ReasoningRule>,
     is_on_bedrock: bool,
     bedrock_vendor: Option<&'static str>,
+    /// Whether its name has the form of an ID on Bedrock, even with a vendor that is not known.
+    has_vendor: bool,
     /// How the model's chat template treats reasoning. `None` if the model's name does not show that.
     template: Option<Template>,
 }
@@ -186,6 +188,7 @@ impl Default for Model {
             binding: None,
             is_on_bedrock: false,
             bedrock_vendor: None,
+            has_vendor: false,
             template: None,
         }
     }
@@ -210,6 +213,7 @@ impl Model {
             rules: rules_of(own_name, known.map_or(UNKNOWN, |(_, rules)| rules)),
             binding: claude_version(&name).filter(|_| family == Some("claude")).map(binding),
             bedrock_vendor: bedrock_vendor(&name),
+            has_vendor: vendors_in(&name).next().is_some(),
             template: Template::of(family, own_name),
             is_on_bedrock: name.contains("anthropic.claude") || name.contains(":bedrock:"),
         }
@@ -243,6 +247,7 @@ impl Model {
             binding: family.is_claude().then_some(binding),
             is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
             bedrock_vendor: named.bedrock_vendor.or(family.bedrock_vendor),
+            has_vendor: named.has_vendor || family.has_vendor,
             template: template.or((family.family == Some("qwen")).then_some(Template::DROPS)),
         }
     }
@@ -295,8 +300,8 @@ impl Model {
             Some("claude" | "llama") => ResultMedia::All,
             Some("nova") => ResultMedia::NoBinaryDocuments,
             Some("mistral") => ResultMedia::NoImages,
-            // Without a name, or behind the ARN of an inference profile, the model may well be Claude.
-            None if !self.is_unknown() || self.is_on_bedrock => ResultMedia::All,
+            // Without a name, or behind an alias or an inference profile, the model may well be Claude.
+            None if !self.has_vendor || self.is_on_bedrock => ResultMedia::All,
             _ => ResultMedia::None,
         }
     }
@@ -355,11 +360,15 @@ fn rules_of(name: &str, mut rules: Rules) -> Rules {
 }
 
 fn bedrock_vendor(name: &str) -> Option<&'static str> {
+    vendors_in(name).find_map(|word| BEDROCK_VENDORS.into_iter().find(|vendor| *vendor == word))
+}
+
+/// The words that may name a vendor, because a dot and a letter follow them, as in `us.meta.llama4`.
+fn vendors_in(name: &str) -> impl Iterator<Item = &str> {
     let parts = name.split('.');
-    parts.clone().zip(parts.skip(1)).find_map(|(before, after)| {
+    parts.clone().zip(parts.skip(1)).filter_map(|(before, after)| {
         let word = before.rsplit(|char: char| !char.is_ascii_alphanumeric()).next()?;
-        let names_model = after.starts_with(|char: char| char.is_ascii_lowercase());
-        BEDROCK_VENDORS.into_iter().find(|vendor| names_model && *vendor == word)
+        after.starts_with(|char: char| char.is_ascii_lowercase()).then_some(word)
     })
 }
 

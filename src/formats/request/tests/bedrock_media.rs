@@ -49,6 +49,8 @@ fn media_leave_a_result_if_the_model_rejects_them_there() {
         ("", "(image)", "(document)"),
         (CLAUDE, "(image)", "(document)"),
         (PROFILE, "(image)", "(document)"),
+        ("sonnet", "(image)", "(document)"),
+        ("opus-4.6", "(image)", "(document)"),
         ("us.meta.llama4-scout-17b-instruct-v1:0", "(image)", "(document)"),
         ("us.amazon.nova-pro-v1:0", "(image)", "(text) text document"),
         ("us.mistral.pixtral-large-2502-v1:0", "(text) | text | text image", "(document)"),
