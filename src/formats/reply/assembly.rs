@@ -16,6 +16,7 @@ use crate::json::fields::literal;
 use crate::json::fields_of;
 use crate::providers::{Response, continued_message, surviving_chunks};
 use crate::request::out::Out;
+use crate::stored::step::MODEL_OUTPUT;
 use fastpaca_conversation::{MAX_PARTS, ToolRef};
 
 const AI_SDK: ReplyFormat = ReplyFormat::Of(Format::AiSdk);
@@ -275,9 +276,19 @@ impl Assembly<'_> {
         Err(Unfit::TooLarge)
     }
 
-    /// The messages of a response with their metadata. The last one has the report.
+    /// The position of the message that gets a response's report, which is usually the last one. But Google
+    /// may list its searches after the answer, and the view `text` hides those steps with their metadata.
+    fn position_of_report(&self, drafts: &[PartialJson]) -> usize {
+        let has_steps = self.format == ReplyFormat::Of(Format::GeminiInteractions);
+        let is_answer = |draft: &PartialJson| matches!(draft.kind(), MODEL_OUTPUT | "function_call");
+        let answer = drafts.iter().rposition(|draft| has_steps && is_answer(draft));
+        answer.unwrap_or(drafts.len().saturating_sub(1))
+    }
+
+    /// The messages of a response with their metadata. One of them has the report.
     fn written(&self, output: &Output, is_cut: bool) -> Vec<String> {
         let status = if is_cut { Some("too_large") } else { self.interrupted };
+        let report_at = self.position_of_report(&output.drafts);
         let write = |(at, draft): (usize, &PartialJson)| {
             let mut message = draft.clone();
             if self.format == AI_SDK && !message.has("id") {
@@ -295,7 +306,7 @@ impl Assembly<'_> {
             if let Some(status) = status {
                 message.at("metadata").set("interrupted", &literal(status));
             }
-            if at + 1 == output.drafts.len() && !is_taken {
+            if at == report_at && !is_taken {
                 let is_interrupted = is_cut || output.is_last && status.is_some();
                 message.at("metadata").set(REPORT, &output.report.to_json(is_interrupted));
             }

@@ -33,6 +33,24 @@ fn streams_report_what_happened() {
 }
 
 #[test]
+fn an_answer_has_the_report_although_its_search_follows_it() {
+    let citation = json!({"type": "url_citation", "url": "https://example.com/a"});
+    let text = json!({"type": "text", "text": "Open.", "annotations": [citation]});
+    let start = |index: u32, step: Value| json!({"event_type": "step.start", "index": index, "step": step});
+    let chunks = [
+        start(0, json!({"type": "model_output", "content": [text]})),
+        start(1, json!({"type": "google_search_call", "id": "s", "arguments": {"queries": ["hours"]}})),
+        start(2, json!({"type": "google_search_result", "call_id": "s", "result": []})),
+        json!({"event_type": "interaction.completed", "interaction": {"status": "completed"}}),
+    ];
+    let assembled = completed(ReplyFormat::Of(Format::GeminiInteractions), &chunks);
+    let report = value(&assembled.report);
+    assert_eq!(report["sources"][0]["url"], "https://example.com/a");
+    let reports: Vec<Value> = assembled.messages.iter().map(|message| report_in(message)).collect();
+    assert_eq!(reports, [report, Value::Null, Value::Null]);
+}
+
+#[test]
 fn an_interruption_is_the_reason_even_without_a_message() {
     for format in ReplyFormat::ALL {
         for (status, reason) in
