@@ -76,6 +76,15 @@ for (const action of ["a message", "a regenerate"])
     await assertBeginsAnew(app);
   });
 
+test("a `since` of null, as in the JSON of a page that has no version, counts as absent", async () => {
+  const app = new App([], { options: { since: null } });
+  await app.chat.clear();
+  await app.chat.clear();
+  await assertBeginsAnew(app);
+  const written = await fp.conversation(crypto.randomUUID(), { since: null }).append({ role: "user", content: "Hi" });
+  assert.equal(written.seq, 1);
+});
+
 const secret = { id: "secret", role: "user", parts: [{ type: "text", text: "Secret" }] };
 
 /** Loses the response to the first request that contains "Secret", and runs `action` before the client repeats it. */

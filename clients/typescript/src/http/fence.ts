@@ -27,7 +27,7 @@ export class Fence<Client extends { http: Http }> {
 
   /** Records a version that the work has read or written. The oldest one wins, so the work never changes its conversation. */
   bind(version: number | undefined): void {
-    if (version !== undefined) this.since = Math.min(this.since ?? version, version);
+    if (version != null) this.since = Math.min(this.since ?? version, version);
   }
 }
 
@@ -41,10 +41,13 @@ export function sinceIn(url: string): number | undefined {
   return since === null ? undefined : Number(since);
 }
 
-/** Adds `since` to a URL of this conversation, unless the URL has an older one. Returns other URLs unchanged. */
+/**
+ * Adds `since` to a URL of this conversation, unless the URL has an older one. Returns other URLs unchanged. A page's JSON
+ * has `null` for a missing version, which must not count as 0.
+ */
 export function withSince(url: string, id: Id, since: number | undefined): string {
   const [route, query] = url.split("?");
-  if (since === undefined || !`${route}/`.startsWith(path(id, "/"))) return url;
+  if (since == null || !`${route}/`.startsWith(path(id, "/"))) return url;
   const parameters = new URLSearchParams(query);
   parameters.set("since", String(Math.min(since, sinceIn(url) ?? since)));
   return `${route}?${parameters}`;
