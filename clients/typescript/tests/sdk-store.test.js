@@ -123,19 +123,26 @@ timed("Vue follows its options, and a tool's result reaches the chat in which th
   assert.equal(tab.requests.length + second.requests, count);
 });
 
-timed("a stop is JSON, because SvelteKit rejects a request that may be a form", async () => {
-  const site = new Site([says("One", new Pause())]);
-  const stops = [];
-  const fetch = (url, init) => {
-    if (init.method === "DELETE") stops.push([init.headers["content-type"], JSON.parse(init.body)]);
-    return site.fetch(url, init);
-  };
-  const { getState, open } = await site.store({ fetch });
-  const close = open();
-  void getState().sendMessage({ text: "Count" });
-  await soon(() => getState().status === "streaming");
-  await getState().stop();
-  await site.settled();
-  assert.deepEqual(stops, [["application/json", {}]]);
-  close();
-});
+const JSON_CONTENT = ["application/json", "{}"];
+
+for (const [host, status, rejects] of [
+  ["SvelteKit, which rejects a request that may be a form", 403, ({ headers }) => !headers["content-type"]],
+  ["a load balancer that rejects a DELETE with a body", 400, ({ body }) => body !== undefined],
+]) {
+  timed(`a stop passes ${host}`, async () => {
+    const site = new Site([says("One", new Pause())]);
+    const fetch = async (url, init) => {
+      if (init.method !== "DELETE") return site.fetch(url, init);
+      if (init.headers["content-type"]) assert.deepEqual([init.headers["content-type"], init.body], JSON_CONTENT);
+      return rejects(init) ? new Response("Rejected", { status }) : site.fetch(url, init);
+    };
+    const { getState, open } = await site.store({ fetch });
+    const close = open();
+    void getState().sendMessage({ text: "Count" });
+    await soon(() => getState().status === "streaming");
+    await getState().stop();
+    await site.settled();
+    assert.equal((await site.stored()).at(-1).metadata.interrupted, "stopped");
+    close();
+  });
+}

@@ -9,11 +9,7 @@ import { lastUserMessage } from "./messages.js";
 import { pause } from "./poll-scheduler.js";
 import { jsonWithin } from "./routes.js";
 
-/**
- * The request is JSON, because SvelteKit takes one without a content type for a form, and rejects it behind a proxy. It
- * has a body, because other frameworks reject empty JSON.
- */
-const STOP = { method: "DELETE", headers: { "content-type": "application/json" }, body: "{}" };
+const EMPTY_JSON = { headers: { "content-type": "application/json" }, body: "{}" };
 const REQUEST_MAX_MS = 10_000;
 /**
  * The interval at which a stop request is repeated while the message is still uploading, and so there is no reply to
@@ -75,12 +71,11 @@ export class Stop<Message extends UIMessage> {
   }
 
   private async sendUntilInTime(): Promise<void> {
-    const { routes, ledger, openRequests } = this.context;
+    const { ledger, openRequests } = this.context;
     const covered = [...openRequests];
-    const send = (signal: AbortSignal) => routes.request({}, { ...STOP, signal });
     for (; ; await pause(OVERTAKEN_POLL_MS)) {
       const mayBeEarly = covered.some((request) => request.isUploading);
-      const { stopped } = await jsonWithin<{ stopped: number }>(REQUEST_MAX_MS, send);
+      const { stopped } = await jsonWithin<{ stopped: number }>(REQUEST_MAX_MS, (signal) => this.sendOnce(signal));
       if (stopped === 0 && mayBeEarly) continue;
       // Keep the stop recorded as unconfirmed, so that it is repeated, in two cases: a `POST` that seemed to fail may
       // still begin its reply, or the user has also stopped a request that began after this stop was sent.
@@ -89,5 +84,15 @@ export class Stop<Message extends UIMessage> {
       if (!mayBeginLater && !hasNewer) ledger.record({ stop: undefined });
       return;
     }
+  }
+
+  /**
+   * Some load balancers reject a `DELETE` with a body, so the first attempt has none. But SvelteKit takes a request
+   * without a content type for a form, and forbids it behind a proxy. The second attempt is therefore JSON.
+   */
+  private async sendOnce(signal: AbortSignal): Promise<Response> {
+    const send = (content?: RequestInit) => this.context.routes.request({}, { method: "DELETE", signal, ...content });
+    const response = await send();
+    return response.status === 403 ? send(EMPTY_JSON) : response;
   }
 }
