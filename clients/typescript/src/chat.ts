@@ -675,8 +675,11 @@ export class Chat {
   /** @internal */
   async summariseOrWarn(room = this.room): Promise<void> {
     this.room = room;
-    if (this.summariser)
-      await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
+    if (!this.summariser) return;
+    await this.summarise().catch((error) => {
+      // A chat that was cleared meanwhile needs no summary.
+      if (!isRefused(error, "erased")) console.warn(`fastpaca: could not summarise ${this.id}:`, error);
+    });
   }
 
   /**

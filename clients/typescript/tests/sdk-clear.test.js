@@ -85,6 +85,16 @@ test("a `since` of null, as in the JSON of a page that has no version, counts as
   assert.equal(written.seq, 1);
 });
 
+test("a clear during a reply causes no warning about a summary", async (t) => {
+  const warned = warnings(t);
+  const app = new App([says("Secret")], { options: { summarise: async () => "Summary" } });
+  const page = await app.page();
+  before(t, MOMENTS["the reply ends"], () => app.chat.clear());
+  await page.ask("Secret");
+  await assertBeginsAnew(app);
+  assert.doesNotMatch(warned(), /summarise/);
+});
+
 const secret = { id: "secret", role: "user", parts: [{ type: "text", text: "Secret" }] };
 
 /** Loses the response to the first request that contains "Secret", and runs `action` before the client repeats it. */
