@@ -231,6 +231,10 @@ pub(crate) fn is_item(kind: &str) -> bool {
         "reasoning_deadline",
         "tool_search_output",
     ];
+    // The type of such a `UIMessage` part ends with the application's own name, as in `tool-book_call`.
+    if kind.starts_with("tool-") || kind.starts_with("data-") {
+        return false;
+    }
     let is_of_tool = kind.ends_with("_call") && kind != "tool_call" || kind.ends_with("_call_output");
     is_of_tool || kind.starts_with("openrouter:") || OTHERS.contains(&kind)
 }

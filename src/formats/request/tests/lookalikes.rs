@@ -84,6 +84,26 @@ fn a_row_that_was_stored_as_an_item_is_not_sent_as_one() {
     }
 }
 
+#[test]
+fn a_part_of_a_ui_message_whose_name_ends_with_call_is_no_item() {
+    let request = |name: &str, format: Format| {
+        let tool = json!({
+            "type": format!("tool-{name}"),
+            "toolCallId": "c",
+            "state": "output-available",
+            "input": {},
+            "output": "Done.",
+        });
+        let data = json!({"type": format!("data-{name}"), "data": {}});
+        let reply = json!({"id": "a", "role": "assistant", "parts": [tool, data, text()]});
+        json!(asked(&[user_message(), reply, user_message()], format).unwrap()).to_string()
+    };
+    for format in Format::ALL {
+        let expected = request("book", format).replace("book", "book_call");
+        assert_eq!(request("book_call", format), expected, "{format:?}");
+    }
+}
+
 /// `model_dump()` of LangChain's messages.
 #[test]
 fn messages_whose_type_names_the_speaker_keep_their_roles() {
