@@ -214,37 +214,24 @@ fn converted(line: &Line, conversion: Conversion) -> Result<Line, String> {
 /// Returns the conversion of the earlier release that has appended these lines, or else the current one.
 async fn conversion(run: &Run<'_>, input: &mut Input, from_line: u64) -> Result<Conversion, String> {
     for earlier in Conversion::EARLIER {
-        if was_sent_with(earlier, run, input, from_line).await? {
+        input.go_to_begin()?;
+        if let Some(batch) = earlier.first_own_batch(|| next_from(input, from_line), converted)?
+            && run.has_sent(&batch, 0).await?
+        {
             return Ok(earlier);
         }
     }
     Ok(Conversion::AnyCase)
 }
 
-/// Whether the server knows the first batch that an `earlier` conversion makes differently.
-async fn was_sent_with(
-    earlier: Conversion,
-    run: &Run<'_>,
-    input: &mut Input,
-    from_line: u64,
-) -> Result<bool, String> {
-    input.go_to_begin()?;
-    let mut batches = Batches::after(0);
-    let mut differs = false;
+/// Returns the next line, but none before the line with the number `from_line`.
+fn next_from(input: &mut Input, from_line: u64) -> Result<Option<Line>, String> {
     while let Some(line) = input.next()? {
-        if line.number < from_line {
-            continue;
+        if line.number >= from_line {
+            return Ok(Some(line));
         }
-        let sent = converted(&line, earlier)?;
-        if let Some(full) = batches.add(&sent).filter(|_| differs) {
-            return run.has_sent(&full, 0).await;
-        }
-        differs |= converted(&line, Conversion::AnyCase)?.text != sent.text;
     }
-    match batches.end().filter(|_| differs) {
-        Some(last) => run.has_sent(&last, 0).await,
-        None => Ok(false),
-    }
+    Ok(None)
 }
 
 /// Explains why nothing was appended. If the file has no events, names the kind of file that it seems to be.
@@ -288,10 +275,8 @@ async fn send_by(
     let bar = progress::bytes("appending", input.bytes());
     input.go_to_begin()?;
     let mut batches = Batches::after(0);
-    while let Some(line) = input.next()? {
-        if line.number >= from_line
-            && let Some(full) = batches.add(&converted(&line, conversion)?)
-        {
+    while let Some(line) = next_from(input, from_line)? {
+        if let Some(full) = batches.add(&converted(&line, conversion)?) {
             run.send(&full).await?;
         }
         bar.set_position(input.read_bytes());

@@ -7,6 +7,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::dates;
 use super::products::without_directives;
+use crate::cli::conversations::batches::{Batch, Batches};
+use crate::cli::input::Line;
 use crate::conversation::ToolRef;
 use crate::formats::intake::{Message, Part, digest_of};
 use crate::formats::json::{fields_of, get_field, items, string};
@@ -37,6 +39,25 @@ impl Conversion {
             Conversion::AnyCase if date_field(event).is_none() => with_camel_case_date(event),
             Conversion::SnakeCase | Conversion::AnyCase => with_snake_case_date(event),
         }
+    }
+
+    /// Returns the first batch that this conversion makes differently from the current one. If the server
+    /// knows that batch, a release with this conversion has sent the lines.
+    pub(in crate::cli::conversations) fn first_own_batch(
+        self,
+        mut next_line: impl FnMut() -> Result<Option<Line>, String>,
+        converted: impl Fn(&Line, Conversion) -> Result<Line, String>,
+    ) -> Result<Option<Batch>, String> {
+        let mut batches = Batches::after(0);
+        let mut differs = false;
+        while let Some(line) = next_line()? {
+            let sent = converted(&line, self)?;
+            if let Some(full) = batches.add(&sent).filter(|_| differs) {
+                return Ok(Some(full));
+            }
+            differs |= converted(&line, Conversion::AnyCase)?.text != sent.text;
+        }
+        Ok(batches.end().filter(|_| differs))
     }
 }
 

@@ -222,7 +222,7 @@ impl<'a> Begun<'a> {
             copied.pass(&text);
             last_seq += 1;
             target.version += 1;
-            let event = Line { number, text: dated(conversion.apply(&text)?.into_owned()) };
+            let event = converted(&Line { number, text }, conversion)?;
             send(&mut run, batches.add(&event)).await?;
             bar.set_position(lines.input.read_bytes());
         }
@@ -346,37 +346,22 @@ async fn put(client: &Client, id: &str, body: String, is_deleted: bool) -> Resul
 /// Returns the conversion of the earlier release that has appended these lines, or else the current one. If
 /// the log begins with other events, only the batches' idempotency keys prevent duplicates.
 async fn conversion(run: &Run<'_>, lines: &mut EventLines<'_>) -> Result<Conversion, Stopped> {
+    let first = lines.input.position();
     for earlier in Conversion::EARLIER {
-        if was_sent_with(earlier, run, lines).await? {
+        let batch = earlier.first_own_batch(|| lines.next(), converted)?;
+        lines.input.go_to(first)?;
+        if let Some(batch) = batch
+            && run.has_sent(&batch, 0).await.map_err(Stopped::Unfit)?
+        {
             return Ok(earlier);
         }
     }
     Ok(Conversion::AnyCase)
 }
 
-/// Whether the server knows the first batch that an `earlier` conversion makes differently.
-async fn was_sent_with(
-    earlier: Conversion,
-    run: &Run<'_>,
-    lines: &mut EventLines<'_>,
-) -> Result<bool, Stopped> {
-    let first = lines.input.position();
-    let mut batches = Batches::after(0);
-    let mut differs = false;
-    let batch = loop {
-        let Some(Line { number, text }) = lines.next()? else { break batches.end() };
-        let sent = earlier.apply(&text)?;
-        let full = batches.add(&Line { number, text: dated(sent.to_string()) });
-        if differs && full.is_some() {
-            break full;
-        }
-        differs |= Conversion::AnyCase.apply(&text)? != sent;
-    };
-    lines.input.go_to(first)?;
-    match batch {
-        Some(batch) if differs => run.has_sent(&batch, 0).await.map_err(Stopped::Unfit),
-        _ => Ok(false),
-    }
+/// Returns a line as it is sent.
+fn converted(line: &Line, conversion: Conversion) -> Result<Line, String> {
+    Ok(Line { number: line.number, text: dated(conversion.apply(&line.text)?.into_owned()) })
 }
 
 async fn send(run: &mut Run<'_>, batch: Option<Batch>) -> Result<(), Stopped> {
