@@ -212,6 +212,35 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
     chat.write_checkpoints(json!({"remove": ["00000000000000a1"]})).await;
     chat.redact(MESSAGE).await;
 
+    let chat = new("turn-stopped").await;
+    let events = [json!({"role": "user", "content": "And B-7?"})];
+    let begin = json!({"format": "openai-chat", "events": events, "if_transcript": 1});
+    let begun = chat.send(Method::PUT, "replies/r", begin).await;
+    assert_eq!(begun["seqs"], json!([2]), "{begun}");
+    chat.post("replies/current/stop", plain()).await;
+    chat.call_tool().await;
+    chat.post("replies/current/stop", plain()).await;
+
+    let chat = new("summary-ended").await;
+    chat.save("assistant", "secret", plain()).await;
+    chat.say("user", "a later turn").await;
+    chat.post("compact", json!({"from_seq": 1, "to_seq": 2, "summary": "A secret."})).await;
+    chat.redact(MESSAGE).await;
+
+    let chat = new("retained").await;
+    let period = json!({"seconds": 36_500 * 86_400_u64, "grace_seconds": 86_400, "keys": ["pinned"]});
+    assert_eq!(chat.send(Method::PUT, "retention", period).await["id"], chat.id);
+
+    let chat = new("interactions").await;
+    let steps = json!([
+        {"type": "thought", "signature": "c2ln"},
+        {"type": "function_call", "id": "c", "name": "stock", "arguments": {}},
+        {"type": "function_result", "call_id": "c", "name": "stock", "result": "7"},
+        {"type": "model_output", "content": [{"type": "text", "text": "Seven."}]},
+    ]);
+    let appended = chat.post("events", json!({"format": "gemini-interactions", "events": steps})).await;
+    assert_eq!(appended["last_seq"], 5, "{appended}");
+
     // The rest collide.
     let chat = new("edit-after-a-redacted-save").await;
     chat.save("user", "secret", plain()).await;

@@ -194,6 +194,7 @@ async fn keep_this_version() {
         let reads = [
             format!("events/{}", chats::MESSAGE),
             "events?include_taken_back=false&versions=true".to_owned(),
+            "window?format=gemini-interactions".to_owned(),
             "queue".to_owned(),
             "checkpoints".to_owned(),
             format!("checkpoints?keys={}", chats::LAZY_KEY),
