@@ -38,6 +38,10 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     client.create("chat").await;
     let stop = async || client.post("/v1/conversations/chat/replies/current/stop", &json!({})).await;
     assert!(stop().await.fails(503, "unavailable").contains("finish the upgrade"));
+    let file = dir.path().join("chats.jsonl");
+    std::fs::write(&file, r#"{"conversation": {"id": "imported"}}"#).unwrap();
+    succeeds(asking(&server, &["import"]).arg(&file));
+    client.get("/v1/conversations/imported").await.expect(200);
 
     succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
     assert!(!status(&server).contains("The upgrade"));

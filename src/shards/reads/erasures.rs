@@ -23,8 +23,9 @@ const PAGE: usize = 1_000;
 impl Shards {
     /// Tells an import whether it would bring an erased conversation back.
     pub async fn id_use(&self, id: &ConversationId) -> Result<IdUse, ReadError> {
-        self.check_known(PROTOCOL_21)?;
-        match self.ask(id, ReadOptions::default(), ReadRequest::IdUse).await? {
+        // Only an older host rejects this read, so an upgrade that is held does not stop an import.
+        let response = self.ask(id, ReadOptions::default(), ReadRequest::IdUse).await;
+        match response.map_err(|error| self.check_known(PROTOCOL_21).err().unwrap_or(error))? {
             Some(ReadResponse::IdUse(found)) => Ok(found),
             other => none(other)?
                 .ok_or_else(|| ReadError::Internal("another node sent nothing about an ID".into())),
