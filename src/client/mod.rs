@@ -96,6 +96,11 @@ pub(crate) enum ClientError {
 }
 
 impl ClientError {
+    /// Whether the node has rejected the request because of a key's limits.
+    pub(crate) fn is_rate_limit(&self) -> bool {
+        matches!(self, ClientError::Rejected { status: 429, .. })
+    }
+
     /// Adds the conversation's id to a server's message, which does not name it.
     pub(crate) fn about(self, id: &str) -> ClientError {
         match self {
@@ -124,6 +129,8 @@ pub(crate) struct Client {
     idle: Idle,
     /// Whether the node has responded before. If it has, it is worth retrying.
     was_reached: AtomicBool,
+    /// When a request last succeeded.
+    succeeded_at: Mutex<Option<Instant>>,
     /// Whether a retry was reported. Concurrent requests fail together, and one line is enough for all of
     /// them.
     has_reported_retries: AtomicBool,
@@ -163,6 +170,7 @@ impl Client {
         let idle = Idle::default();
         let was_reached = AtomicBool::new(false);
         Ok(Client {
+            succeeded_at: Mutex::new(None),
             node,
             tls,
             key,
@@ -187,6 +195,7 @@ impl Client {
             response_max: self.response_max,
             idle: Idle::default(),
             was_reached: AtomicBool::new(false),
+            succeeded_at: Mutex::new(None),
             has_reported_retries: AtomicBool::new(false),
             reporter: self.reporter,
         })
@@ -281,7 +290,7 @@ impl Client {
                 }
                 self.report_retry(&error);
             }
-            attempts += 1;
+            attempts += usize::from(!self.is_waiting_its_turn(&error));
             sleep(ATTEMPTS_APART).await;
         }
     }
@@ -290,6 +299,12 @@ impl Client {
         if !self.has_reported_retries.swap(true, Ordering::Relaxed) {
             self.report(&format!("{error}; retrying"));
         }
+    }
+
+    /// Whether a request has only lost a rate limit's turn to other requests of this client. That does not
+    /// count as an attempt, or a command with many concurrent requests would fail while it makes progress.
+    pub(crate) fn is_waiting_its_turn(&self, error: &ClientError) -> bool {
+        error.is_rate_limit() && self.succeeded_at.lock().is_some_and(|at| at.elapsed() < QUIET_MAX)
     }
 
     /// Whether a retry can succeed.
@@ -354,6 +369,7 @@ impl Client {
         let (response, sender) = self.first_response(request).await?;
         self.was_reached.store(true, Ordering::Relaxed);
         if response.status().is_success() {
+            *self.succeeded_at.lock() = Some(Instant::now());
             return Ok((response, sender));
         }
         Err(self.failure(path, response).await?)
@@ -588,6 +604,19 @@ mod tests {
     use super::*;
     use crate::client::testing::node_with;
     use crate::shards::Unavailable;
+
+    #[tokio::test]
+    async fn a_rate_limit_costs_no_attempt_while_other_requests_succeed() {
+        let limited = (429, r#"{"error": "rate_limited", "message": "Too many requests"}"#);
+        let down = (503, r#"{"error": "unavailable", "message": "No leader"}"#);
+        let (client, _) = node_with(&[limited, (200, "{}"), limited, down]);
+        let mut waits = Vec::new();
+        for _ in 0..4 {
+            let response = client.exchange(Method::GET, "/v1/conversations", Bytes::new()).await;
+            waits.extend(response.err().map(|error| client.is_waiting_its_turn(&error)));
+        }
+        assert_eq!(waits, [false, true, false]);
+    }
 
     #[tokio::test]
     async fn a_wrong_scheme_is_named_with_the_right_url() {

@@ -248,7 +248,7 @@ impl Retries<'_> {
     /// Waits until the next attempt, or returns the error if there should be none.
     pub(crate) async fn wait_after(&mut self, error: ClientError) -> Result<(), ClientError> {
         let Rescue { client, patience, lasting, .. } = self.rescue;
-        self.attempts += 1;
+        self.attempts += usize::from(!client.is_waiting_its_turn(&error));
         if !client.is_transient(&error) {
             return Err(error);
         }

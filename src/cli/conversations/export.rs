@@ -296,7 +296,9 @@ async fn one(
             Err(FailedAt::Node(error)) => {
                 // Retry only the next event: a response that aborts at an unreadable event can lose the end
                 // of the previous one.
-                to_seq = next;
+                if !error.is_rate_limit() {
+                    to_seq = next;
+                }
                 retries.wait_after(error).await?;
             }
         }

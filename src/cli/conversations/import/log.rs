@@ -284,7 +284,7 @@ impl<'a> Begun<'a> {
             lines.input.go_to(first)?;
             match known {
                 Err(FailedAt::Node(error)) if attempts < ATTEMPTS_MAX && self.client.is_transient(&error) => {
-                    attempts += 1;
+                    attempts += usize::from(!self.client.is_waiting_its_turn(&error));
                     sleep(ATTEMPTS_APART).await;
                 }
                 Err(FailedAt::Node(error)) => return Err(error.into()),
