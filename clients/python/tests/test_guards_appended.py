@@ -13,7 +13,7 @@ from langchain.agents.middleware import before_agent, before_model
 from langchain_core.messages import AIMessage, RemoveMessage
 from langchain_shop import OutageError, Shop, calls, fail
 from langgraph.graph.message import REMOVE_ALL_MESSAGES
-from pydantic_ai import ModelRequest, UserPromptPart
+from pydantic_ai import DeferredToolResults, ModelRequest, UserPromptPart
 from pydantic_ai.capabilities import Hooks, ProcessHistory
 from support import user
 from test_guards import texts
@@ -25,6 +25,7 @@ pytestmark = pytest.mark.asyncio
 chat = test_guards.chat
 world = test_guards.world
 
+FORMATS = ("openai-chat", "openai-responses", "ai-sdk", "anthropic", "bedrock", "gemini", "gemini-interactions")
 GUARDS = [
     *((kind, f"before_model {action}") for kind in (LangChain, LangChainWithSaver) for action in ("masks", "blocks")),
     *((PydanticAI, f"in_place {action}") for action in ("masks", "blocks")),
@@ -46,6 +47,9 @@ def tool_round(format, results, *said):
         calls = [{"type": "tool-call", "input": {}, **part} for part, _ in parts]
         answers = [{"type": "tool-result", "output": output, **part} for part, output in parts]
         return [{"role": "assistant", "content": calls}, {"role": "tool", "content": answers}]
+    if format == "openai-responses":
+        calls = [{"type": "function_call", "call_id": id, "name": "pay", "arguments": "{}"} for id in ids]
+        return [*calls, *({"type": "function_call_output", "call_id": id, "output": text} for id, text in pairs)]
     if format == "gemini-interactions":
         calls = [{"type": "function_call", "id": id, "name": "pay", "arguments": {}} for id in ids]
         answers = [{"type": "function_result", "call_id": id, "name": "pay", "result": text} for id, text in pairs]
@@ -66,7 +70,7 @@ def tool_round(format, results, *said):
 
 
 @pytest.mark.parametrize("results", [["secret1"], ["secret1", "Paid."]])
-@pytest.mark.parametrize("format", ["openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini"])
+@pytest.mark.parametrize("format", FORMATS)
 async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, format, results):
     chat.append(user("Pay."))
     chat.append(tool_round(format, results, "Thanks."), format=format)
@@ -82,7 +86,7 @@ async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastp
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize("hook", ["processor", "in_place"])
 async def test_a_mask_of_an_appended_result_outlasts_its_request(fastpaca, world, hook, follows):
-    for format in ("openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini", "gemini-interactions"):
+    for format in FORMATS:
         chat = fastpaca.conversation(format, format, token_budget=100_000)
         chat.append(user("Pay."), format="openai-chat")
         chat.append(tool_round(format, ["Paid.", "Card secret1"]))
@@ -95,6 +99,45 @@ async def test_a_mask_of_an_appended_result_outlasts_its_request(fastpaca, world
         assert "secret1" in str(list(chat.events())), format
         chat.rewind(next(x["seq"] for x in chat.events(include_taken_back=False) if "Card" in str(x["parts"])))
         assert chat.messages()[2:] == tool_round(format, ["Paid.", "Card ***"])[1:], format
+
+
+@pytest.mark.parametrize("format", ["openai-responses", "gemini-interactions"])
+async def test_a_note_or_a_text_after_a_call_hides_no_result_from_a_guard(fastpaca, chat, world, format):
+    *calls, first, second = tool_round(format, ["Card secret1", "Paid."])
+    chat.append(user("Pay."))
+    chat.append(calls[:-1], format=format)
+    chat.note("progress", 1)
+    chat.append(calls[-1], format=format)
+    chat.append({"role": "assistant", "content": "Paying."})
+    chat.append([first, second], format=format)
+    app = PydanticAI(world, "in_place masks", fastpaca)
+    await app.run("Well?")
+    await app.run("Thanks.")
+    assert "Card ***" in last_request(world) and "secret" not in world.requests.read_text()
+
+
+@pytest.mark.parametrize("format", ["openai-responses", "gemini-interactions"])
+async def test_langchain_gets_calls_that_were_appended_as_items_in_one_message(fastpaca, chat, format):
+    chat.append(user("Pay."))
+    chat.append(tool_round(format, ["One.", "Two."]), format=format)
+    shop = Shop(fastpaca)
+    shop.ask("Well?")
+    assert shop.seen() == ["Pay.", "c0:pay c1:pay", "c0=One.", "c1=Two.", "Well?"]
+
+
+@pytest.mark.parametrize("has_history", [False, True])
+async def test_pydantic_ai_resumes_calls_that_were_appended_as_items(fastpaca, chat, world, has_history):
+    chat.append(user("Pay."))
+    for call in tool_round("openai-responses", ["One.", "Two."])[:2]:
+        chat.append(call, format="openai-responses")
+    app = PydanticAI(world, "in_place masks", fastpaca)
+    history = await app.store.messages("chat") if has_history else None
+    results = DeferredToolResults(calls={"c0": "One.", "c1": "Two."})
+    options = {"conversation_id": "chat", "message_history": history, "deferred_tool_results": results}
+    async with app.agent.run_stream(**options) as run:
+        await run.get_output()
+    assert "One." in last_request(world) and "Two." in last_request(world)
+    assert [event["role"] for event in chat.events()] == ["user", "assistant", "assistant", "tool", "tool", "assistant"]
 
 
 async def test_a_mask_of_an_appended_result_changes_only_its_text(fastpaca, world):

@@ -11,11 +11,13 @@ import hashlib
 import json
 import re
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from typing import Any, TypeVar
 
 from .._data.cache import derived
 from .._data.formats import well_formed
 from .._data.messages import is_marker as is_marker
+from .._data.messages import is_note
 from .._types import Json
 from .files import files_of
 from .tool_parts import parts_of, steps
@@ -205,6 +207,36 @@ def tool_result(id: str, name: str, parts: list[Json], failed: bool) -> Json:
 
 def text_of(parts: list[Json]) -> str:
     return "\n".join(part["text"] for part in parts if part["type"] in ("text", "input_text", "output_text"))
+
+
+def is_fragment(event: Json) -> bool:
+    """Whether an event may be only a part of a response, such as one item of OpenAI Responses.
+
+    The events of the adapters that convert with `converted` never count, because their originals cannot be joined.
+    """
+    is_reply = event["role"] in ("assistant", "model") and "to_seq" not in event and not is_note(event)
+    return is_reply and not any("original" in kept_by(name, event) for name in ("langchain", "pydantic_ai"))
+
+
+def with_whole_responses(events: list[Json]) -> list[Json]:
+    """Joins each tool call with the rest of its response, if another writer has stored that as separate events.
+
+    Otherwise an adapter would put each result directly after its call. The results of parallel calls would then look
+    like several rounds, of which a guard checks only the last.
+    """
+    joined = events[:1]
+    for before, event in pairwise(events):
+        if is_fragment(event) and is_fragment(before) and awaits_results(joined[-1]):
+            joined[-1] = event | {"parts": [*joined[-1]["parts"], *event["parts"]]}
+        else:
+            joined.append(event)
+    return joined
+
+
+def awaits_results(response: Json) -> bool:
+    """Whether an event has tool calls, and none of their results."""
+    (_, calls, _), *rest = derived(response, outline)
+    return bool(calls) and not rest
 
 
 def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:

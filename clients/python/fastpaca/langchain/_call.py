@@ -21,7 +21,7 @@ from langchain_core.utils.function_calling import convert_to_openai_tool
 from langgraph.errors import GraphBubbleUp
 from langgraph.types import Command
 
-from .._adapters.events import digest, with_sources
+from .._adapters.events import digest, with_sources, with_whole_responses
 from .._adapters.langchain_messages import (
     MARK,
     base_of,
@@ -194,7 +194,8 @@ class Call:
         step = self._step
         step.chat.check_budget(window.get("over_budget"))
         await step.check_turn(window["messages"])
-        stored = from_events(window["messages"])
+        events = with_whole_responses(window["messages"])
+        stored = from_events(events)
         messages = [message for message in stored if base_of(type(message)) is not SystemMessage]
         system = joined(self._system + [message for message in stored if base_of(type(message)) is SystemMessage])
         requested = as_requested(messages, self._request.messages, step.graph)
@@ -202,7 +203,7 @@ class Call:
         self._receipt = window.get("receipt")
         self.window = window["messages"]
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        timed = with_times(requested, stored, window["messages"])
+        timed = with_times(requested, stored, events)
         return system, Layout.of(window).arrange(paired(timed, step.graph.messages), Messages())
 
 

@@ -144,7 +144,7 @@ def converted(events: list[Json]) -> list[m.ModelMessage]:
 
     The messages are cached and shared with later reads, so pass only copies to Pydantic AI.
     """
-    return list(filter(None, shared.converted(events, to_message)))
+    return list(filter(None, shared.converted(shared.with_whole_responses(events), to_message)))
 
 
 def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:

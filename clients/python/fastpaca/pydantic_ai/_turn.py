@@ -114,13 +114,15 @@ async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.Mod
         return event["role"] == "assistant" and time_of(event) == response.timestamp
 
     events = await since(chat, is_response)
-    if not (events and is_response(events[0])):
+    # Another writer may have stored the response as several events.
+    after = max((at for at, event in enumerate(events, 1) if is_response(event)), default=0)
+    if not after:
         if awaits:
             raise moved_on(chat)
         log.warning("%r lacks the last response of `message_history`, so the run continues the log.", chat.id)
         return
-    results = list(takewhile(lambda event: has_results(event) or event["role"] == "system", events[1:]))
-    later = events[1 + len(results) :]
+    results = list(takewhile(lambda event: has_results(event) or event["role"] == "system", events[after:]))
+    later = events[after + len(results) :]
     if awaits and later:
         raise moved_on(chat)
     turn.replaces = first_finished(later, turn.is_repeated)

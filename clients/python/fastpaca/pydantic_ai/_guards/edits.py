@@ -35,7 +35,8 @@ class Logged:
         self._events = events
         # The seqs of the events that another writer has appended or edited.
         self.foreign_seqs = {event["seq"] for event in events if not shared.is_whole(FRAMEWORK, event)}
-        steps = [(event, message) for event, message in shared.with_sources(events, to_message) if message]
+        converted = shared.with_sources(shared.with_whole_responses(events), to_message)
+        steps = [(event, message) for event, message in converted if message]
         self.messages = in_call_order([message for _, message in steps])
         self._by_seq: dict[int, list[m.ModelMessage]] = defaultdict(list)
         # The tool results that no model has seen, by call ID. One event of the AI SDK may contain several, after its
