@@ -437,6 +437,16 @@ async def test_a_group_chat_is_translated_in_few_requests(fastpaca, proxy, monke
     assert items == separate_items and "Idea 39." in str(items) and count <= 2 < separate_count
 
 
+async def test_a_group_chat_downloads_no_turns_that_its_window_omits(fastpaca, proxy):
+    chat = fastpaca.conversation("chat", token_budget=200, policy=LAST_N)
+    chat.append({"role": "system", "content": "Rules."})
+    reply = assistant_message("Noted.").model_dump(exclude_none=True)
+    chat.append([each for at in range(100) for each in ({"role": "user", "name": "Ana", "content": f"<{at}>"}, reply)])
+    fastpaca.url = proxy.url
+    items = str(await FastpacaSession("chat", fastpaca).get_items())
+    assert "Rules." in items and "<99>" in items and b"<10>" not in proxy.received
+
+
 async def test_encrypted_items_come_back_whatever_the_budget(async_fastpaca):
     # What `EncryptedSession` stores. It needs a package that the SDK does not install.
     items = [{"__enc__": 1, "v": 1, "kid": "hkdf-v1", "payload": f"{number}{LONG}"} for number in range(9)]

@@ -7,9 +7,7 @@ to that message begins or ends. Any other group gets a request of its own.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
-from itertools import groupby
 
 from .._adapters import Chat
 from .._adapters.events import text_of
@@ -21,6 +19,9 @@ Group = list[Json]
 
 # Up to this many groups are read one by one, which downloads less than their whole span.
 SEPARATE_READS_MAX = 3
+# Notes and rewinds leave short gaps in a window's seqs. A longer gap is usually the old turns that the policy `last_n`
+# omits without a marker, after the system prompt or a pinned message.
+GAP_MAX = 50
 
 
 async def translations(chat: Chat, events: list[Json], groups: list[Group]) -> dict[int, list[Json]]:
@@ -38,9 +39,15 @@ async def translations(chat: Chat, events: list[Json], groups: list[Group]) -> d
     return found
 
 
-def spans(events: list[Json]) -> Iterator[list[Json]]:
-    """Splits a window at its summaries and markers, which stand for events that must not be downloaded."""
-    return (list(span) for is_cut, span in groupby(events, lambda event: "to_seq" in event) if not is_cut)
+def spans(events: list[Json]) -> list[list[Json]]:
+    """Splits a window at its summaries, markers and long gaps, which stand for events that must not be downloaded."""
+    found: list[list[Json]] = [[]]
+    for event in events:
+        if "to_seq" in event or (found[-1] and event["seq"] - found[-1][-1]["seq"] > GAP_MAX):
+            found.append([])
+        if "to_seq" not in event:
+            found[-1].append(event)
+    return [span for span in found if span]
 
 
 async def read(chat: Chat, events: list[Json]) -> list[Json]:
