@@ -447,6 +447,18 @@ async def test_a_group_chat_downloads_no_turns_that_its_window_omits(fastpaca, p
     assert "Rules." in items and "<99>" in items and b"<10>" not in proxy.received
 
 
+@pytest.mark.parametrize("way", ["add_items", "reply"])
+async def test_items_of_types_that_the_server_does_not_know_are_stored(session, way):
+    newer = [{"type": "plan", "id": "p1", "call_id": "c1"}, {"type": "plan_output", "id": "p2", "call_id": "c1"}]
+    given = [{"role": "user", "content": "Plan."}, *newer, {"type": "memory_update", "id": "m1", "text": "Tea."}]
+    if way == "reply":
+        await (await session.reply(Shop("Done.").agent, given)).wait()
+    else:
+        for item in given:
+            await session.add_items([item])
+    assert (await session.messages())[:4] == given
+
+
 async def test_encrypted_items_come_back_whatever_the_budget(async_fastpaca):
     # What `EncryptedSession` stores. It needs a package that the SDK does not install.
     items = [{"__enc__": 1, "v": 1, "kid": "hkdf-v1", "payload": f"{number}{LONG}"} for number in range(9)]

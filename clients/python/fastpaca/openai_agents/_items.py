@@ -18,7 +18,7 @@ from .._adapters.times import time_line
 from .._adapters.tool_parts import has_calls, has_results
 from .._data.cache import derived
 from .._data.messages import is_models, is_note, with_metadata
-from .._http import Refused
+from .._http import Refused, present
 from .._types import Json
 from ._translation import translations, user_positions
 
@@ -36,6 +36,8 @@ ROLES = ("user", "assistant", "system", "developer")
 CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
 # The part type of a note that wraps an item which the server cannot read, such as an encrypted item.
 OPAQUE = "data-agents-item"
+# Types that every server accepts without a role, besides tools' calls and results. Newer types need not be added.
+KNOWN_TYPES = ("reasoning", "compaction", "mcp_approval_response", "program_output", "tool_search_output")
 INTERRUPTED = "Interrupted: the run ended before this call had a result."
 
 
@@ -163,8 +165,20 @@ def to_event(item: Json) -> Json:
         with suppress(KeyError, TypeError):
             kept[TEXT_DIGEST] = text_digest(parts_of(item))
         return with_metadata(item, **{FRAMEWORK: kept})
-    is_readable = item.keys() & {"role", "type"}
-    return item if is_readable else {"role": "assistant", "parts": [{"type": OPAQUE, "data": item}]}
+    if not item.keys() & {"role", "type"}:
+        return {"role": "assistant", "parts": [{"type": OPAQUE, "data": item}]}
+    return item if "role" in item or is_known(str(item["type"])) else in_stored_form(item)
+
+
+def is_known(kind: str) -> bool:
+    return kind.endswith(("_call", "_call_output")) or kind in KNOWN_TYPES
+
+
+def in_stored_form(item: Json) -> Json:
+    """Builds the event that the server makes of an item. It would reject an item of a newer type, which has no role."""
+    part = {name: value for name, value in item.items() if name != "metadata"}
+    event = {"role": "tool" if is_result(item) else "assistant", "parts": [part], "sent_as": "item"}
+    return event | present(metadata=item.get("metadata"))
 
 
 def message_item(role: str, text: str) -> Json:
