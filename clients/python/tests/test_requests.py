@@ -152,6 +152,18 @@ def test_instructions_get_a_breakpoint_and_a_sync_keeps_the_callers(fastpaca, fo
     assert system(fastpaca.conversation("chat", format, cache_ttl="1h", **options).request("Rules.")) == expected
 
 
+@pytest.mark.parametrize("format", ["anthropic", "openai-chat", "bedrock"])
+def test_the_breakpoints_of_instructions_count_without_a_context_size(fastpaca, format):
+    name = "cachePoint" if format == "bedrock" else "cache_control"
+    marked = [{"type": "text", "text": "Rules.", name: {"type": "ephemeral"}}]
+    if format == "bedrock":
+        marked = [{"text": "Rules."}, {name: {"type": "default"}}]
+    chat = fastpaca.conversation("chat", format, family="claude", cache_ttl="5m")
+    chat.append(user("One."), {"role": "assistant", "content": "Yes."}, user("Two."), format="openai-chat")
+    request = chat.request(marked * 3)
+    assert str(request).count(name) == 4 and name in str(request["messages"][-1])
+
+
 @pytest.mark.parametrize("policy", ["auto", "last_n"])
 def test_a_receipt_changes_if_the_shape_of_the_system_prompt_does(fastpaca, policy):
     chat = fastpaca.conversation("chat", "anthropic", context_tokens=9_000, policy=policy)

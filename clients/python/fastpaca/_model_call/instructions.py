@@ -13,6 +13,8 @@ from .._types import Format, Json
 Instructions = str | list[Json]
 
 MARKS = {"cache_control", "cachePoint", "prompt_cache_breakpoint"}
+# Claude rejects a request with more cache breakpoints.
+BREAKPOINTS_MAX = 4
 
 
 def of_messages(messages: Sequence[Json], format: Format | None) -> Instructions:
@@ -66,6 +68,8 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
     """Puts the instructions before the system prompt of the window's request."""
     request = window["request"]
     instructions = with_breakpoint(given, format, window.get("instructions_breakpoint"))
+    if not isinstance(given, str) and format != "ai-sdk":
+        keep_breakpoints(request, BREAKPOINTS_MAX - sum(map(is_marked, as_blocks(instructions, format))))
     # Under the policy `auto`, keep the instructions and the stored system prompt in separate blocks, if the format is
     # `anthropic` or the model rejects earlier reasoning after a change of the prompt (`binds_reasoning`). Otherwise the
     # start of the request would change, depending on whether the system prompt receives a cache breakpoint.
@@ -88,6 +92,21 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
         messages[0]["content"] = joined(instructions, messages[0].get("content"), format, stays_apart)
     else:
         request["system"] = joined(instructions, request.get("system"), format, stays_apart)
+
+
+def keep_breakpoints(request: Json, count: int) -> None:
+    """Removes all but the last `count` cache breakpoints of a request.
+
+    The server leaves room for those of the instructions only if it receives them, as with `context_tokens`.
+    """
+    contents = [request.get("system"), *(message.get("content") for message in request.get("messages", []))]
+    lists = [content for content in contents if isinstance(content, list)]
+    marked = [(blocks, block) for blocks in lists for block in blocks if is_marked(block)]
+    for blocks, block in marked[: max(0, len(marked) - count)]:
+        if "cachePoint" in block:
+            blocks.remove(block)
+        else:
+            block.pop("cache_control", None)
 
 
 def joined(instructions: Instructions, prompt: Any, format: Format, stays_apart: bool) -> Instructions:

@@ -38,6 +38,7 @@ from .._adapters.langchain_messages import (
 from .._adapters.roles import Layout
 from .._adapters.times import time_line, with_line
 from .._http import Refused, present
+from .._model_call.instructions import BREAKPOINTS_MAX
 from .._model_call.receipts import changed, receipt_of
 from .._recall import other_chats, quotes
 from .._recall.excerpts import Place
@@ -49,7 +50,6 @@ from ._hook import Hook
 from ._output import Output, watcher
 from ._roles import Messages
 
-BREAKPOINTS_MAX = 4
 RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
 
 # Maps each run to the references to other chats whose excerpts could not be fetched during that run.
