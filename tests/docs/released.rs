@@ -26,8 +26,14 @@ curl -s -o /dev/null -X PUT "$changed/events/$first" --json "{\"event\": {\"role
 const SWITCH_BACK: &str = r#"curl -s -o /dev/null "$changed/switch" --json "{\"to_seq\": $first}""#;
 
 /// Pages whose examples depend on one state of a chat: its version, its exact seqs, or a list of its texts.
-const NAME_A_STATE: [&str; 5] =
-    ["api/queue.md", "api/recovery.md", "api/sync.md", "api/versions.md", "quickstart.md"];
+const NAME_A_STATE: [&str; 6] = [
+    "api/queue.md",
+    "api/recovery.md",
+    "api/sync.md",
+    "api/versions.md",
+    "guides/http-agent.md",
+    "quickstart.md",
+];
 
 /// The pages of the last release's manual, each with its name.
 fn released_pages() -> Vec<(PathBuf, String)> {
