@@ -28,11 +28,14 @@ const OUTAGE_MAX_MS = 1000 * Number(process.env.OUTAGE_SECONDS ?? 0.3);
 const server = node({ after }, await freePort(), { FASTPACA_TOKEN_ESTIMATOR: "chars:4" });
 await server.start();
 
-/** The route masks a card in what the user says, a transform a key in what the model says, and a middleware a name. */
+/**
+ * The route masks a card in what the user says, a transform a key in what the model says, and a middleware a name. A
+ * secret of only three letters would occur in the SDK's random IDs.
+ */
 const mask = (json) => json.replaceAll("CARD", "card");
 function guarded(call) {
   const transform = (part, out) =>
-    out.enqueue(part.type === "text-delta" ? { ...part, text: part.text.replaceAll("KEY", "key") } : part);
+    out.enqueue(part.type === "text-delta" ? { ...part, text: part.text.replaceAll("A_KEY", "a_key") } : part);
   const transformParams = ({ params }) => ({
     ...params,
     prompt: JSON.parse(JSON.stringify(params.prompt).replaceAll("NAME", "name")),
@@ -46,7 +49,7 @@ function guarded(call) {
 async function run(t, seed, setup) {
   const { isPlain } = setup;
   const pick = picker(seed);
-  const text = (secret = "KEY") => pick(["Yes", "Yes", "NAME", secret, " \u{1F600}\n"]) + " well".repeat(80);
+  const text = (secret = "A_KEY") => pick(["Yes", "Yes", "NAME", secret, " \u{1F600}\n"]) + " well".repeat(80);
   const tool = () => pick(["look", "pay", "pay", "pick", "crash", "load", "query"]);
   // The plain SDK confuses calls that share an ID if one of them needs an approval or the page's result. Its
   // older versions always do.
@@ -228,8 +231,8 @@ async function run(t, seed, setup) {
     await finishTurn();
     if (!isPlain) await app.assertShows(page);
     const log = isPlain ? "" : JSON.stringify(await all(app.chat.events()));
-    assert.doesNotMatch(log, /CARD|KEY/);
-    assert.doesNotMatch(JSON.stringify(app.prompts), /CARD|KEY|NAME/);
+    assert.doesNotMatch(log, /CARD|A_KEY/);
+    assert.doesNotMatch(JSON.stringify(app.prompts), /CARD|A_KEY|NAME/);
     const isChanged = isPlain ? undefined : JSON.stringify(await app.chat.messages()).includes('"receipt":"changed"');
     trace.push({
       step,
