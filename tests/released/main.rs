@@ -85,10 +85,11 @@ fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
     }
 }
 
-/// Removes what a backup does not keep: that a reply is due to messages that have joined from the queue, and
-/// the cursor of checkpoints, which is opaque.
+/// Removes what a backup does not keep: a retention period, that a reply is due to messages that have joined
+/// from the queue, and the cursor of checkpoints, which is opaque.
 fn remove_unrestored(response: &mut Value) {
     let Some(fields) = response.as_object_mut() else { return };
+    fields.remove("retention");
     if fields.get("queue").is_some_and(|queue| queue == "due") {
         fields.remove("queue");
     }
