@@ -63,7 +63,11 @@ for (const { what, patch, error, script = [], modelCalls = 0, ran = [] } of [
   },
   {
     what: "the instructions of a prompt have another name",
-    patch: [/async function convertToLanguageModelPrompt\(.*\{\n/g, "$&prompt = { messages: prompt.messages };"],
+    patch: [
+      /(export \{[^}]*)\bconvertToLanguageModelPrompt,/g,
+      `const renamed = (call) => convertToLanguageModelPrompt({ ...call, prompt: { messages: call.prompt.messages } });
+      $1renamed as convertToLanguageModelPrompt,`,
+    ],
     error: /would lack the instructions/,
     script: [rejection()],
     modelCalls: 1,
