@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test test-all chaos soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-pods test-litellm test-provider site drill fuzz-api
+.PHONY: help run check lint fix test test-all test-extended chaos soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-pods test-litellm test-provider site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -26,8 +26,11 @@ fix: ## Format, apply what the lints suggest, and regenerate the generated pages
 test: tools ## The short loop: unit tests, the API, the command line, the manual, a failover, and both packages.
 	.ci/check/tests short
 
-test-all: tools ## All tests that this machine allows: also clusters, faults, the archive and real model servers.
+test-all: tools ## The first tier, as in CI: also clusters, faults, the archive and earlier releases.
 	.ci/check/tests long short
+
+test-extended: tools ## The second tier: model servers, the console, the examples, generated clients, `advise` on live nodes, the released manual.
+	.ci/check/tests extended
 
 sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licences and checksums (CycloneDX). Needs jq.
 	@mkdir -p target

@@ -30,6 +30,23 @@ jobs:
     needs: names
     uses: ./.github/workflows/ci.yml
 
+  extended:
+    needs: names
+    env:
+      FASTPACA_TEST_NO_SKIP: 1
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - uses: mamba-org/setup-micromamba@v3
+        with: { micromamba-version: 2.9.0-0, init-shell: none, post-cleanup: none }
+      - run: make test-extended
+
   frameworks:
     needs: names
     uses: ./.github/workflows/frameworks.yml
@@ -96,7 +113,7 @@ jobs:
       - run: make test-dist
 
   npm:
-    needs: [tests, frameworks, install]
+    needs: [tests, extended, frameworks, install]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: read, id-token: write }
