@@ -11,7 +11,6 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::runtime::{Handle, Runtime};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -28,11 +27,12 @@ use crate::listener;
 use crate::metrics::Metrics;
 use crate::peer::{self, PeerSettings, Peers};
 use crate::platform;
+use crate::platform::signals::EndingSignals;
 use crate::raft::{
     Node, NodeSettings, NodeStartError, ReclaimSettings, RecoveryError, RecoverySettings, request_rebuild,
 };
 use crate::shards::placement::{GROUPS, META_GROUP, group_of};
-use crate::shards::{LongStops, Placement, Shards};
+use crate::shards::{Hold, Placement, Shards};
 use crate::store::{CacheSizes, Failure, ListSettings};
 use crate::tls;
 use crate::tokens::Estimator;
@@ -115,7 +115,8 @@ impl StartError {
     }
 }
 
-/// Runs a server until a signal or a failure ends it. The exit code is 0 after an orderly shutdown.
+/// Runs a server until a signal or a failure ends it. The exit code is 0 after an orderly shutdown that
+/// somebody has asked for.
 pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
     raise_file_limit();
     fit_connections(&mut config);
@@ -190,40 +191,62 @@ fn warn_of_low_memory() {
 }
 
 async fn serve(config: Config, stdin_closed: CancellationToken) -> Result<ExitCode, StartError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(StartError::Signals)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(StartError::Signals)?;
+    let mut signals = EndingSignals::install().map_err(StartError::Signals)?;
     let bound = config.shutdown_timeout;
-    let starting = Server::start(config);
     let server = tokio::select! {
-        started = starting => started?,
-        _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
-        _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
-        () = stdin_closed.cancelled() => return Ok(ExitCode::SUCCESS),
+        started = Server::start(config) => started?,
+        code = until_ended(&mut signals, &stdin_closed) => return Ok(code),
     };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-        () = stdin_closed.cancelled() => {}
+    let code = tokio::select! {
+        code = until_ended(&mut signals, &stdin_closed) => code,
         reason = server.failure.raised() => {
             tokio::time::sleep(FAILURE_GRACE).await;
             error!(event = "stopped_by_failure", reason = %reason.text);
             return Ok(ExitCode::FAILURE);
         }
-    }
-    info!(event = "shutdown_started");
+    };
     tokio::select! {
         done = tokio::time::timeout(bound, server.shutdown()) => match done {
             Ok(()) => {
                 info!(event = "shutdown_finished");
-                Ok(ExitCode::SUCCESS)
+                Ok(code)
             }
             Err(_) => {
                 error!(event = "shutdown_timed_out", bound_ms = bound.as_millis() as u64);
                 Ok(ExitCode::FAILURE)
             }
         },
-        _ = terminate.recv() => Ok(ExitCode::from(SECOND_SIGNAL)),
-        _ = interrupt.recv() => Ok(ExitCode::from(SECOND_SIGNAL)),
+        signal = second_stop(&mut signals) => {
+            warn!(event = "shutdown_interrupted", reason = signal);
+            Ok(ExitCode::from(SECOND_SIGNAL))
+        }
+    }
+}
+
+/// Waits for a reason to shut down, logs it, and returns the exit code. A signal such as `SIGHUP` counts as a
+/// failure, so that a supervisor starts the node again.
+async fn until_ended(signals: &mut EndingSignals, stdin_closed: &CancellationToken) -> ExitCode {
+    let (reason, is_stop) = tokio::select! {
+        signal = signals.receive() => (signal.name, signal.is_stop),
+        () = stdin_closed.cancelled() => ("standard input was closed", true),
+    };
+    if is_stop {
+        info!(event = "shutdown_started", reason);
+        ExitCode::SUCCESS
+    } else {
+        warn!(event = "shutdown_started", reason);
+        ExitCode::FAILURE
+    }
+}
+
+/// Waits for a request to stop, and returns its signal's name. Other signals do not cut a shutdown short: a
+/// terminal that closes may send `SIGHUP` twice.
+async fn second_stop(signals: &mut EndingSignals) -> &'static str {
+    loop {
+        let signal = signals.receive().await;
+        if signal.is_stop {
+            return signal.name;
+        }
     }
 }
 
@@ -311,17 +334,16 @@ impl Server {
             return Err(StartError::ClusterState(cluster::STATE_HALTED.into()));
         }
         cluster::remember_markers(&node, &peers).await.map_err(StartError::ClusterState)?;
+        // Long stops are normal for an embedded server, and its application expects expiries on time.
+        if !config.is_embedded {
+            let has_data = membership.cluster().is_some();
+            let hold = Hold::start(config.data_dir.clone(), has_data, peers.clone()).await;
+            shards.hold_expiries(hold.clone());
+            tokio::spawn(stop.clone().run_until_cancelled_owned(hold.keep_saved()));
+        }
         node.meet_peers(&peers, &links.handle());
         tokio::spawn(forget_windows(app.clone(), node.wiped(), stop.clone()));
         shards.promise_erasure(config.erase_within);
-        // Long stops are normal for an embedded server, and its application expects expiries on time.
-        if !config.is_embedded {
-            let mut stops = LongStops::at_start(&config.data_dir, membership.cluster().is_some());
-            // Saved before the hold begins, so that a crash cannot extend it.
-            stops.save(&config.data_dir).await;
-            shards.hold_expiries(stops.clone());
-            tokio::spawn(stop.clone().run_until_cancelled_owned(stops.keep_saved(config.data_dir.clone())));
-        }
         let placement = watch::Sender::new(Arc::new(Placement::new([])));
         shards.attach(node.clone(), peers.clone(), placement.subscribe());
         let parts = cluster::NodeParts {

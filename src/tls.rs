@@ -204,6 +204,45 @@ fn bad(file: &Path, why: impl std::fmt::Display) -> TlsError {
 mod tests {
     use super::*;
 
+    /// Whether a node that trusts `ca` connects to one that has this chain and key.
+    async fn connects(ca: &str, (chain, key): &(String, String)) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let [ca, chain, key] =
+            [("ca", ca), ("chain", chain.as_str()), ("key", key.as_str())].map(|(name, pem)| {
+                std::fs::write(dir.path().join(name), pem).unwrap();
+                dir.path().join(name)
+            });
+        let (dialler, acceptor) = (Dialler::new(&ca, &[]).unwrap(), acceptor(&chain, &key).unwrap());
+        let (near, far) = tokio::io::duplex(1 << 16);
+        tokio::join!(dialler.connect([127, 0, 0, 1].into(), near), acceptor.accept(far)).0.is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_file_with_both_roots_trusts_the_old_certificate_and_every_renewed_one() {
+        use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+        let key = || KeyPair::generate().unwrap();
+        let node = || CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        let authority = |name: &str| {
+            let mut params = CertificateParams::default();
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.distinguished_name.push(DnType::CommonName, name);
+            params
+        };
+        let root = CertifiedIssuer::self_signed(authority("root"), key()).unwrap();
+        let issued = ["one", "another"].map(|name| {
+            let (issuer, key) = (CertifiedIssuer::signed_by(authority(name), key(), &root).unwrap(), key());
+            (node().signed_by(&key, &issuer).unwrap().pem() + &issuer.pem(), key.serialize_pem())
+        });
+        let self_signed =
+            [key(), key()].map(|key| (node().self_signed(&key).unwrap().pem(), key.serialize_pem()));
+        let both = format!("{}{}", self_signed[0].0, self_signed[1].0);
+        for (roots, [old, new]) in [(root.pem(), issued), (both, self_signed)] {
+            assert!(connects(&roots, &old).await && connects(&roots, &new).await);
+            assert!(!connects(&old.0, &new).await, "a node's own chain does not cover the renewed one");
+        }
+    }
+
     #[test]
     fn every_certificate_of_a_file_is_read_in_any_text_encoding() {
         let pem = |name: &str| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap().cert.pem();

@@ -339,6 +339,14 @@ groups:
           summary: "{{ $labels.instance }}: seconds that an erasure is overdue above 0"
           description: "Is {{ $value | humanize }}. `GET /v1/erasures/N` says what it waits for: bring that node back or remove it, or let the archive delete."
           runbook_url: "docs/operations.md#erasure_late"
+      - alert: FastpacaTurnsWaiting
+        expr: "(fastpaca_oldest_due_seconds) > 300"
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: seconds that a due conversation has waited for a worker above 300"
+          description: "Is {{ $value | humanize }}. `GET /v1/conversations?queue=due&order=oldest` lists them: start or add the workers that reply to them."
+          runbook_url: "docs/operations.md#turns_waiting"
       - alert: FastpacaGroupsHaltedCritical
         expr: "(fastpaca_groups_halted) > 0"
         labels:

@@ -16,18 +16,10 @@ use super::wire::query::{FromQuery, Query, whole_number};
 use super::wire::request::{Expected, check_deletion};
 use super::wire::{media_type, names};
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
+pub(crate) use crate::shards::EventName;
 
 /// The validated `{id}` of a path, percent-decoded. The caller may access this conversation.
 pub(crate) struct Id(pub ConversationId);
-
-/// The `{seq}` of a path, percent-decoded. It names an event.
-#[derive(Clone)]
-pub(crate) enum EventName {
-    /// Digits are always a seq.
-    Seq(u64),
-    /// The id that the client gave the event. An id that consists of digits is sent as `by-id?id=ID`.
-    Id(String),
-}
 
 /// The `{name}` of a node in a path, percent-decoded.
 pub(crate) struct NodeName(pub String);
@@ -81,6 +73,8 @@ impl FromRequestParts<Scope> for Id {
     }
 }
 
+/// The `{seq}` of a path, percent-decoded. Digits are always a seq, so an ID that consists of digits is sent
+/// as `by-id?id=ID`.
 impl FromRequestParts<Scope> for EventName {
     type Rejection = ApiError;
 
@@ -218,6 +212,7 @@ impl FromRequest<Scope> for VersionInBody {
             }
             check_deletion(&body.bytes)?;
         }
+        names::check_body(&body.bytes, |name| matches!(name, "if_version" | "if_transcript"))?;
         Expected::in_any(&body.bytes).map(VersionInBody)
     }
 }

@@ -10,7 +10,7 @@ pub(super) enum Detail {
     Erasure(u64),
     /// The conversation was copied from this one.
     ForkOf(ConversationId),
-    /// The handler has not looked the conversation up, so it may have been erased.
+    /// The request succeeds without the conversation too, so it may have been erased.
     Unchecked,
 }
 

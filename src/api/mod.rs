@@ -38,6 +38,7 @@ pub use self::routes::route_names;
 pub use self::serve::serve;
 pub use self::transport::peer_upgrades::{PeerAcceptor, PeerIo, Unproven};
 pub(crate) use self::wire::cursor;
+pub use self::wire::names::NARROWING;
 
 /// The `Content-Type` of responses. Without a charset, text is decoded as Latin-1 by Python's `requests`, and
 /// by older versions of Dart's `http`.

@@ -1,13 +1,15 @@
 //! A node without a key serves only its neighbours, unless `FASTPACA_TRUST_NETWORK` is set.
 //!
-//! - A client or a joining node must have a *near* address: a private, link-local or shared one, one in a
-//!   subnet of this machine, or that of a member or a seed. So a port that is published by mistake serves no
-//!   stranger.
+//! - A client or a joining node must have a *near* address: one that the internet does not route, one of this
+//!   machine or its IPv6 subnets, or that of a member or a seed. So a port that is published by mistake
+//!   serves no stranger. A public IPv4 subnet is not near, because a provider's customers share it.
+//! - The addresses that a proxy reports in `X-Forwarded-For` or `Forwarded` must be near too. A client can
+//!   forge these headers, so they never admit anybody.
 //! - A lone node also rejects a `Host` that a stranger could own. A web page can make its own name resolve to
 //!   this machine (DNS rebinding), and its requests then pass the check of [origins](super::origin). Clusters
 //!   are exempt, because their clients often use such names.
 //!
-//! This limits the harm of a missing key, and does not replace one: behind a proxy, every client is near.
+//! This limits the harm of a missing key, and does not replace one: a proxy need not report its clients.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -15,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use http::uri::Authority;
-use http::{Uri, header};
+use http::{HeaderMap, Uri, header};
 use if_addrs::IfAddr;
 use parking_lot::Mutex;
 
@@ -29,7 +31,17 @@ const FAR_ADDRESS: &str = "This node has no API key, so it serves no public addr
 const FOREIGN_HOST: &str = "This node has no API key, so it does not serve this host name. Set \
     FASTPACA_API_KEY, or FASTPACA_TRUST_NETWORK=true if everybody who reaches it may read and change all data";
 /// Nobody can register a name below these.
-const RESERVED_DOMAINS: [&str; 3] = [".localhost", ".internal", ".local"];
+const RESERVED_DOMAINS: [&str; 9] = [
+    ".localhost",
+    ".localdomain",
+    ".internal",
+    ".local",
+    ".home.arpa",
+    ".test",
+    ".dns.podman",
+    ".consul",
+    ".flycast",
+];
 /// How long the machine's subnets are remembered. Reading them takes several system calls.
 const SUBNETS_KEPT: Duration = Duration::from_secs(10);
 /// Anybody can cause a rejection, so their log lines are limited.
@@ -79,8 +91,8 @@ impl Neighbours {
     }
 
     pub(crate) fn admit_client(&self, request: &Request, from: Option<IpAddr>) -> Result<(), ApiError> {
-        if from.is_some_and(|from| self.checks_clients && !self.is_near(from)) {
-            return Err(self.rejection(FAR_ADDRESS, from));
+        if self.checks_clients {
+            self.check_addresses(from, request.headers())?;
         }
         let Some(own_hosts) = &self.own_hosts else { return Ok(()) };
         // `X-Forwarded-Host` does not count, since a page can send it to its own origin.
@@ -94,24 +106,28 @@ impl Neighbours {
         }
     }
 
-    pub(crate) fn admit_node(&self, from: IpAddr) -> Result<(), ApiError> {
-        if self.checks_nodes && !self.is_near(from) {
-            Err(self.rejection(FAR_ADDRESS, Some(from)))
-        } else {
-            Ok(())
+    pub(crate) fn admit_node(&self, from: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {
+        if self.checks_nodes { self.check_addresses(Some(from), headers) } else { Ok(()) }
+    }
+
+    fn check_addresses(&self, from: Option<IpAddr>, headers: &HeaderMap) -> Result<(), ApiError> {
+        match from.into_iter().chain(forwarded_for(headers)).find(|address| !self.is_near(*address)) {
+            far @ Some(_) => Err(self.rejection(FAR_ADDRESS, far)),
+            None => Ok(()),
         }
     }
 
     fn is_near(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        !is_public(address) || self.known_nodes().contains(&address) || self.is_in_own_subnet(address)
+        !is_public(address) || self.known_nodes().contains(&address) || self.is_own_address(address)
     }
 
     fn known_nodes(&self) -> Vec<IpAddr> {
         self.known_nodes.get().map(|known| known()).unwrap_or_default()
     }
 
-    fn is_in_own_subnet(&self, address: IpAddr) -> bool {
+    /// Whether it is an address of this machine, or in one of its IPv6 subnets.
+    fn is_own_address(&self, address: IpAddr) -> bool {
         let mut known = self.subnets.lock();
         known.take_if(|(read_at, _)| read_at.elapsed() > SUBNETS_KEPT);
         let (_, subnets) = known.get_or_insert_with(|| {
@@ -119,7 +135,7 @@ impl Neighbours {
             (Instant::now(), interfaces.into_iter().map(|interface| interface.addr).collect())
         });
         subnets.iter().any(|subnet| match (subnet, address) {
-            (IfAddr::V4(own), IpAddr::V4(other)) => own.ip & own.netmask == other & own.netmask,
+            (IfAddr::V4(own), IpAddr::V4(other)) => own.ip == other,
             (IfAddr::V6(own), IpAddr::V6(other)) => own.ip & own.netmask == other & own.netmask,
             _ => false,
         })
@@ -133,12 +149,34 @@ impl Neighbours {
     }
 }
 
+/// The addresses that proxies report. Names such as `unknown` are skipped.
+fn forwarded_for(headers: &HeaderMap) -> impl Iterator<Item = IpAddr> {
+    let items = |name| {
+        let values = headers.get_all(name).into_iter();
+        let items = values.flat_map(|value| value.as_bytes().split(|byte| matches!(byte, b',' | b';')));
+        items.filter_map(|item| str::from_utf8(item).ok())
+    };
+    let in_forwarded = items("forwarded").filter_map(|pair| {
+        let (name, node) = pair.split_once('=')?;
+        name.trim().eq_ignore_ascii_case("for").then_some(node)
+    });
+    items("x-forwarded-for").chain(in_forwarded).filter_map(address_of)
+}
+
+/// Parses `192.0.2.7` or `2001:db8::7`, which may have quotes, brackets and a port.
+fn address_of(node: &str) -> Option<IpAddr> {
+    let node = node.trim().trim_matches('"');
+    let without_port = || node.strip_prefix('[').map_or(node.split_once(':'), |rest| rest.split_once(']'));
+    node.parse().ok().or_else(|| without_port()?.0.parse().ok())
+}
+
 fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(it) => {
-            // 100.64.0.0/10, as in Tailscale and in the pod networks of some clouds.
-            let is_shared = matches!(it.octets(), [100, 64..128, ..]);
-            !(it.is_loopback() || it.is_private() || it.is_link_local() || is_shared)
+            // 100.64.0.0/10, 198.18.0.0/15 and 240.0.0.0/4, as in Tailscale and in some pod networks.
+            let is_unrouted =
+                matches!(it.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [240..=255, ..]);
+            !(it.is_loopback() || it.is_private() || it.is_link_local() || is_unrouted)
         }
         IpAddr::V6(it) => !(it.is_loopback() || it.is_unique_local() || it.is_unicast_link_local()),
     }
@@ -150,7 +188,11 @@ fn is_own_host(host: &str, named: &[String]) -> bool {
         return true;
     }
     let name = format!(".{}", host.trim_end_matches('.').to_ascii_lowercase());
-    RESERVED_DOMAINS.iter().any(|domain| name.ends_with(domain)) || named.iter().any(|own| *own == name[1..])
+    // No top-level domain has an underscore. Compose's networks do, as in `fastpaca.shop_default`.
+    let is_in_network = name.rsplit('.').next().is_some_and(|last| last.contains('_'));
+    is_in_network
+        || RESERVED_DOMAINS.iter().any(|domain| name.ends_with(domain))
+        || named.iter().any(|own| *own == name[1..])
 }
 
 #[cfg(test)]
@@ -175,30 +217,55 @@ mod tests {
         neighbours.admit_client(&request.body(Body::empty()).unwrap(), from.parse().ok()).is_ok()
     }
 
+    fn may_join(neighbours: &Neighbours, from: &str) -> bool {
+        neighbours.admit_node(from.parse().unwrap(), &HeaderMap::new()).is_ok()
+    }
+
     #[test]
     fn only_near_addresses_are_served_and_may_join() {
         let open = neighbours(|_| {});
         for near in ["127.0.0.1", "::1", "::ffff:10.1.2.3", "172.17.0.1", "100.127.0.1", "fd00::1", "fe80::1"]
         {
-            assert!(
-                serves(&open, near, "localhost") && open.admit_node(near.parse().unwrap()).is_ok(),
-                "{near}"
-            );
+            assert!(serves(&open, near, "localhost") && may_join(&open, near), "{near}");
         }
-        assert!(is_public([100, 128, 0, 1].into()));
+        for (unrouted, public) in [([100, 64], [100, 128]), ([198, 19], [198, 20]), ([240, 0], [223, 255])] {
+            let is_public = |[a, b]: [u8; 2]| is_public([a, b, 0, 1].into());
+            assert!(!is_public(unrouted) && is_public(public), "{unrouted:?}");
+        }
         let with_secret = neighbours(|config| config.cluster_secrets = vec![Secret::new("secret")]);
         let trusting = neighbours(|config| config.trust_network = true);
         for public in PUBLIC.into_iter().filter(|_| !platform::is_linuxkit()) {
-            let admitted = |it: &Neighbours| {
-                (serves(it, public, "node"), it.admit_node(public.parse().unwrap()).is_ok())
-            };
+            let admitted = |it: &Neighbours| (serves(it, public, "node"), may_join(it, public));
             assert_eq!(
                 [&open, &with_secret, &trusting].map(admitted),
                 [(false, false), (false, true), (true, true)]
             );
         }
         open.set_known_nodes(Box::new(|| vec![PUBLIC[0].parse().unwrap()]));
-        assert!(serves(&open, PUBLIC[1], "node") && open.admit_node(PUBLIC[0].parse().unwrap()).is_ok());
+        assert!(serves(&open, PUBLIC[1], "node") && may_join(&open, PUBLIC[0]));
+    }
+
+    #[test]
+    fn a_client_that_a_proxy_reports_must_be_near() {
+        let open = neighbours(|_| {});
+        for (name, value, is_near) in [
+            ("x-forwarded-for", "10.0.0.9, ::1, unknown", true),
+            ("x-forwarded-for", "10.0.0.9, 192.0.2.7", false),
+            ("x-forwarded-for", "192.0.2.7:50123,10.0.0.9", false),
+            ("x-forwarded-for", "é, 2001:db8::7", false),
+            ("x-forwarded-for", "::ffff:192.0.2.7", false),
+            ("forwarded", "for=10.0.0.9;by=192.0.2.7;host=192.0.2.7, for=_hidden", true),
+            ("forwarded", "for=10.0.0.9, proto=https; For=192.0.2.7", false),
+            ("forwarded", r#"for="[2001:db8::7]:4711""#, false),
+            ("forwarded", r#"for="192.0.2.7:_port""#, false),
+        ] {
+            let request = Request::builder().header(name, "").header(name, value.as_bytes());
+            let request = request.body(Body::empty()).unwrap();
+            let proxy = [127, 0, 0, 1].into();
+            let admitted =
+                [open.admit_client(&request, Some(proxy)), open.admit_node(proxy, request.headers())];
+            assert_eq!(admitted.map(|it| it.is_ok()), [is_near || platform::is_linuxkit(); 2], "{value}");
+        }
     }
 
     #[test]
@@ -211,13 +278,25 @@ mod tests {
             "node",
             "A.Local",
             "a.internal",
+            "nas.home.arpa",
+            "a.test",
+            "localhost.localdomain",
+            "a.dns.podman",
+            "a.service.consul",
+            "a.flycast",
+            "a.shop_default:4000",
             "app.example",
         ] {
             assert!(serves(&lone, "127.0.0.1", host), "{host}");
         }
-        for host in
-            ["page.example:4000", "localhost.example", "a.notlocal", "a.app.example", "127.0.0.1.example"]
-        {
+        for host in [
+            "page.example:4000",
+            "localhost.example",
+            "a.notlocal",
+            "a.app.example",
+            "127.0.0.1.example",
+            "a_b.example",
+        ] {
             assert!(!serves(&lone, "127.0.0.1", host), "{host}");
         }
         let exemptions: [fn(&mut Config); 6] = [

@@ -42,7 +42,7 @@ pub(super) fn fence(scope: &mut Scope, uri: &Uri, is_write: bool) -> Result<(), 
 }
 
 /// The conditions in the headers and the query of a write.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Preconditions {
     if_match: Option<Revisions>,
     if_none_match: Option<Revisions>,
@@ -113,6 +113,11 @@ impl Preconditions {
         self.if_replying.unwrap_or_default()
     }
 
+    /// `if_replying`, if the request has it.
+    pub(crate) fn stated_if_replying(&self) -> Option<IfReplying> {
+        self.if_replying
+    }
+
     /// Takes `if_version` of the body or the query out of the conditions, for a caller that checks it itself.
     /// `if_transcript` of the body becomes one of the conditions.
     pub(crate) fn take_version(&mut self, in_body: Expected) -> Result<Option<u64>, ApiError> {
@@ -131,6 +136,13 @@ impl Preconditions {
     /// Makes an open reply reject the write, instead of being stopped.
     pub(crate) fn without_stop(self) -> Preconditions {
         Preconditions { if_replying: None, ..self }
+    }
+
+    /// Whether the write may update a conversation, although the client has not said that it expects one.
+    pub(crate) fn may_update_unseen(&self, in_body: Expected) -> bool {
+        in_body.version.or(self.in_query.version).is_none()
+            && self.if_match.is_none()
+            && self.if_none_match != Some(Revisions::Any)
     }
 
     /// Adds the condition that the conversation does not exist.

@@ -15,7 +15,7 @@ use crate::conversation::{
     ChangeKind, ConversationId, EventId, Expiry, IdDigest, Identity, Patches, Policy, Queued, Relation,
     RelationKind, Settings, ToolLinks,
 };
-use crate::formats::stored::redacted::is_redacted;
+use crate::formats::recall::quotes::is_changed_by_redaction;
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Conversations read in one query.
@@ -246,7 +246,7 @@ fn version_of(id: &ConversationId, row: &PgRow) -> Result<ArchivedVersion, ReadE
     let version = StoredVersion { version: version.unsigned_abs(), kind };
     // A redaction can reach the row of an original before that of its copy, whose digest is then outdated.
     let original = row.try_get::<Option<&str>, _>("original_body")?;
-    let is_outdated = original.is_some_and(|body| is_redacted(body.as_bytes()));
+    let is_outdated = original.is_some_and(|body| is_changed_by_redaction(body.as_bytes()));
     let digest = if is_outdated { version.digest() } else { u128::from_be_bytes(digest) };
     Ok(ArchivedVersion { version, digest })
 }
@@ -263,7 +263,7 @@ fn event_of(row: &PgRow) -> Result<StoredKind, sqlx::Error> {
     let event_id = event_id.and_then(|own| <[u8; 16]>::try_from(own).ok());
     let original: Option<String> = row.try_get("original_body")?;
     let body = Bytes::from(original.map_or_else(|| row.try_get("body"), Ok)?);
-    let copy_of = row.try_get::<Option<i64>, _>("copy_of")?.filter(|_| !is_redacted(&body));
+    let copy_of = row.try_get::<Option<i64>, _>("copy_of")?.filter(|_| !is_changed_by_redaction(&body));
     Ok(StoredKind::Event {
         copy_of: copy_of.map(i64::unsigned_abs),
         seq: row.try_get::<i64, _>("seq")?.unsigned_abs(),
@@ -320,6 +320,12 @@ struct SeqPayload {
 }
 
 #[derive(serde::Deserialize)]
+struct QuotePayload {
+    seq: u64,
+    of_seq: u64,
+}
+
+#[derive(serde::Deserialize)]
 struct ReplacementStamps {
     token_count: u32,
     inserted_at_ms: u64,
@@ -338,6 +344,12 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
             json(payload).map(|RewoundPayload { from_seq, to_seq }| ChangeKind::Rewound { from_seq, to_seq })
         }
         "event_erased" => json(payload).map(|SeqPayload { seq }| ChangeKind::Redacted { seq }),
+        "quote_erased" => {
+            json(payload).map(|QuotePayload { seq, of_seq }| ChangeKind::RedactedQuote { seq, of_seq })
+        }
+        "lifted_summaries" => {
+            json(payload).map(|SeqPayload { seq }| ChangeKind::LiftedSummaries { from_seq: seq })
+        }
         "event_metadata" => json(payload).map(|SeqPayload { seq }| ChangeKind::Patched { seq }),
         "queue" => json(payload).map(ChangeKind::Queue),
         "overflow" => json(payload).map(|OverflowPayload { max_tokens }| ChangeKind::Overflow { max_tokens }),
@@ -413,6 +425,8 @@ mod tests {
             ChangeKind::Tombstoned,
             ChangeKind::Rewound { from_seq: 1, to_seq: 2 },
             ChangeKind::Redacted { seq: 1 },
+            ChangeKind::RedactedQuote { seq: 2, of_seq: 1 },
+            ChangeKind::LiftedSummaries { from_seq: 2 },
         ];
         for kind in kinds {
             let (name, text) = payload(&kind).unwrap();

@@ -216,7 +216,8 @@ impl Rows<'_> {
         let end = RestoreEnd { metadata: metadata.clone(), updated_at_ms: *updated_at_ms };
         let mut pieces = pieces.finish(None, at.is_at_end.then_some(end));
         if at.is_at_end {
-            Pieces::add_queued(&mut pieces, queued);
+            // An archive does not record which calls a queue has given up.
+            Pieces::add_queued(&mut pieces, queued, 0);
         }
         Ok(pieces)
     }

@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 use super::jsonb::{holdable, holdable_text};
 use super::queue;
 use crate::conversation::{ChangeKind, ConversationId, Description, Relation, Settings};
+use crate::formats::recall::quotes::is_changed_by_redaction;
 use crate::formats::stored::date::date;
 use crate::formats::stored::redacted::is_redacted;
 use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredSummary, StoredVersion};
@@ -155,7 +156,7 @@ impl Rows {
             match &version.kind {
                 StoredKind::Event { message, .. } => {
                     self.events.add(id, version, digest.clone()).map_err(unreadable)?;
-                    if is_redacted(&message.body) {
+                    if is_changed_by_redaction(&message.body) {
                         self.redacted.add(id, version, digest).map_err(unreadable)?;
                     }
                 }
@@ -311,6 +312,10 @@ pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str,
             ("rewound", format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq}}}"#))
         }
         ChangeKind::Redacted { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
+        ChangeKind::RedactedQuote { seq, of_seq } => {
+            ("quote_erased", format!(r#"{{"seq":{seq},"of_seq":{of_seq}}}"#))
+        }
+        ChangeKind::LiftedSummaries { from_seq } => ("lifted_summaries", format!(r#"{{"seq":{from_seq}}}"#)),
         ChangeKind::Related(Relation { kind, from_seq, to_seq, of_seq }) => {
             (kind.name(), format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}}}"#))
         }

@@ -4,6 +4,9 @@
 //! read it last, and older copies are skipped. That copy was still current when the last link began. So only
 //! the last link knows of erasures that matter, and only it can be incomplete.
 //!
+//! A restored cluster inherits the other erasures too. A runner's link leaves out those that an earlier link
+//! has, unless the inventory has their ID. Its end block says so, and they are then read from those links.
+//!
 //! ```text
 //!            inventory   conversations
 //! monday     a1 b1 c1    a b c
@@ -14,7 +17,8 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use super::file::{Header, Previous, Reader};
+use super::erased::Erasure;
+use super::file::{End, Header, Previous, Reader};
 use super::inventory::Inventory;
 use super::walk::{Sum, Walk};
 use crate::backup::BackupError;
@@ -72,6 +76,31 @@ impl Chain {
     /// The header of the last link.
     pub(crate) fn header(&self) -> &Header {
         self.last.reader.header()
+    }
+
+    /// Passes the erasures of the chain to `take`, in blocks. Returns the end block of the last link.
+    pub(crate) fn erasures(
+        &self,
+        mut take: impl FnMut(Vec<Erasure>) -> Result<(), BackupError>,
+    ) -> Result<End, BackupError> {
+        let mut last = Reader::open(self.path())?;
+        while let Some(erasures) = last.next_erased()? {
+            take(erasures)?;
+        }
+        let end = last.end()?;
+        let mut needs_earlier = end.chain_forgotten_ms.is_some();
+        let mut earlier = self.earlier.iter().rev();
+        while needs_earlier && let Some(link) = earlier.next() {
+            let mut reader = Reader::open(link.reader.path())?;
+            while let Some(mut erasures) = reader.next_erased()? {
+                // The last link has all that matter for these IDs. The cluster may have forgotten another,
+                // and begun the ID at version 0 again.
+                erasures.retain(|erasure| !erasure.id().is_ok_and(|id| self.inventory.get(&id).is_some()));
+                take(erasures)?;
+            }
+            needs_earlier = reader.end()?.chain_forgotten_ms.is_some();
+        }
+        Ok(end)
     }
 
     /// Number of bytes read so far.

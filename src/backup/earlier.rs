@@ -27,14 +27,13 @@ pub(crate) struct Earlier {
 impl Earlier {
     pub(crate) fn open(paths: &[PathBuf], cluster: &str) -> Result<Earlier, BackupError> {
         let chain = Chain::open(paths)?;
-        let path = chain.path();
-        let mut trailer = Reader::open(path)?;
+        Reader::open(chain.path())?.check_cluster(cluster)?;
         let mut erasures = Vec::new();
-        trailer.check_cluster(cluster)?;
-        while let Some(more) = trailer.next_erased()? {
+        let take = |more| {
             erasures.extend(more);
-        }
-        let applied = trailer.end()?.applied;
+            Ok(())
+        };
+        let applied = chain.erasures(take)?.applied;
         Ok(Earlier { chain, groups: BTreeSet::new(), applied, erasures, waiting: None })
     }
 

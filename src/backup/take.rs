@@ -103,15 +103,17 @@ impl<'a> Backup<'a> {
         self.fetch(only).await?;
         let begun_at = self.writer.begun_at().parse().map_err(BackupError::other)?;
         // Read the erasures last, so that the backup contains nothing beyond `applied`.
-        let remembered = erased::remembered(self.rescue).await?;
-        if let Some(until) = erased::forgotten_after(remembered.forgotten_ms, begun_at) {
+        let Remembered { applied, forgotten_ms } = erased::remembered(self.rescue, |mut erasures| {
+            // An excerpt may have a message that was redacted before a later excerpt was read.
+            for erasure in &mut erasures {
+                erasure.repeat_within(|id| self.walk.versions_of_long(id))?;
+            }
+            self.keep_erased(&erasures)
+        })
+        .await?;
+        if let Some(until) = erased::forgotten_after(forgotten_ms, begun_at) {
             return Err(BackupError::Other(erased::why_forgotten(&until)));
         }
-        let Remembered { mut erasures, applied, forgotten_ms } = remembered;
-        // An excerpt may have a message that was redacted before a later excerpt was read.
-        erasures
-            .iter_mut()
-            .try_for_each(|erasure| erasure.repeat_within(|id| self.walk.versions_of_long(id)))?;
         let forgotten_ms = (applied.len() == usize::from(GROUPS)).then_some(forgotten_ms);
         self.note_lost_groups()?;
         if let Some(earlier) = self.earlier.take() {
@@ -120,18 +122,16 @@ impl<'a> Backup<'a> {
             // since, and begun its ID at version 0 again.
             let is_filled =
                 |erasure: &Erasure| erasure.group.is_none_or(|group| earlier.groups.contains(&group));
-            erasures.extend(earlier.erasures.into_iter().filter(is_filled));
+            self.keep_erased(&Vec::from_iter(earlier.erasures.into_iter().filter(is_filled)))?;
         }
-        self.walk.take_erased(&erasures)?;
         // Such a conversation was probably erased, but only a leader lists erasures, and its group has no
         // leader.
         for id in self.walk.unexplained().cloned().collect::<Vec<_>>() {
             self.leave_out(id, "it disappeared while it was read".to_owned())?;
         }
-        let Backup { partial, walk, mut writer, .. } = self;
-        writer.add_erased(&erasures)?;
+        let Backup { partial, walk, writer, .. } = self;
         walk.check_end(walk.sum())?;
-        let bytes = writer.finish(End { sum: walk.sum(), applied, forgotten_ms })?;
+        let bytes = writer.finish(End { sum: walk.sum(), applied, forgotten_ms, ..End::default() })?;
         files::rename(&partial, path).map_err(|error| BackupError::file(path, error))?;
         Ok((walk, bytes))
     }
@@ -232,6 +232,11 @@ impl<'a> Backup<'a> {
     fn keep(&mut self, excerpt: &Excerpt) -> Result<(), BackupError> {
         self.walk.take(excerpt)?;
         self.writer.add(&excerpt.encode())
+    }
+
+    fn keep_erased(&mut self, erasures: &[Erasure]) -> Result<(), BackupError> {
+        self.walk.take_erased(erasures)?;
+        self.writer.add_erased(erasures)
     }
 
     fn leave_out(&mut self, id: String, why: String) -> Result<(), BackupError> {

@@ -156,7 +156,7 @@ impl Walk {
     }
 
     /// Checks and counts erasures, which follow all excerpts. Keeps only those that may explain why a
-    /// conversation broke off, because every link of a chain repeats all erasures.
+    /// conversation broke off, because there may be millions.
     pub(crate) fn take_erased(&mut self, erasures: &[Erasure]) -> Result<(), Invalid> {
         self.sum.erasures += erasures.len() as u64;
         let ids = self.broken_off.iter().filter_map(|(id, _)| ConversationId::parse(id).ok());

@@ -1,21 +1,16 @@
 //! Lets a command remove its temporary files when a signal ends it. Without a handler, a signal would leave
 //! messages in the scratch directory, and would not stop the first process of a container at all.
 
-use futures_util::future::select_all;
-use tokio::signal::unix::{SignalKind, signal};
-
 use super::Failed;
-use crate::platform::{STOP_SIGNALS, other_ending_signals};
+use crate::platform::signals::EndingSignals;
 
 /// Waits for a signal that ends the command. Fails unless it is a request to stop. The handlers are installed
 /// by this call, before the future is polled.
 pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
-    let numbers = STOP_SIGNALS.into_iter().chain(other_ending_signals());
-    let signals: Result<Vec<_>, _> = numbers.map(|number| signal(SignalKind::from_raw(number))).collect();
+    let signals = EndingSignals::install();
     async move {
         let mut signals = signals.map_err(|error| format!("signals cannot be received: {error}"))?;
-        let (_, at, _) = select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
-        if at < STOP_SIGNALS.len() { Ok(()) } else { Err("interrupted".to_owned()) }
+        if signals.receive().await.is_stop { Ok(()) } else { Err("interrupted".to_owned()) }
     }
 }
 

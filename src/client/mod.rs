@@ -1,7 +1,8 @@
 //! The HTTP client of the commands that ask a node. It prints nothing: a command says where its reports go.
 //!
-//! `responses` has what it parses, and `listing` pages through the conversations. `quorum` recognises an
-//! outage, `rescue` reads what an outage has left, and `missing` records the rest.
+//! `responses` has what it parses, `retries` repeats a request, and `listing` pages through the
+//! conversations. `quorum` recognises an outage, `rescue` reads what an outage has left, and `missing`
+//! records the rest.
 
 pub(crate) mod listing;
 pub(crate) mod missing;
@@ -10,6 +11,7 @@ pub(crate) mod quorum;
 pub(crate) mod rescue;
 pub(crate) mod responses;
 pub(crate) mod retention;
+mod retries;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -21,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -33,10 +35,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::node_url::{NodeUrl, authority, without_password};
 use self::responses::{is_confirmation, parse};
+pub(crate) use self::retries::{ATTEMPTS_APART, ATTEMPTS_MAX, QUIET_MAX, UNAVAILABLE};
 use crate::config::Config;
 use crate::listener;
 use crate::text::on_one_line;
@@ -52,17 +55,6 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 /// The characters that are encoded in paths and queries. Usual ids stay as they are, so that they can be
 /// found in logs.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-/// How often a request is sent while the node is temporarily unavailable, and the delay between
-/// attempts.
-pub(crate) const ATTEMPTS_MAX: usize = 30;
-pub(crate) const ATTEMPTS_APART: Duration = Duration::from_secs(1);
-/// The error code of a request that had no effect and may be retried.
-pub(crate) const UNAVAILABLE: &str = "unavailable";
-/// A part of the message of an [`UNAVAILABLE`] error if the group needs an operator, so that a retry is
-/// useless. Released servers send no field that identifies this case.
-const HALTED: &str = " is halted, ";
-/// A request that has been failing for this long is reported. An ordinary election ends sooner.
-pub(crate) const QUIET_MAX: Duration = Duration::from_secs(4);
 
 /// Why a request failed, as one line for people.
 #[derive(Debug, thiserror::Error)]
@@ -124,7 +116,8 @@ pub(crate) struct Client {
     node: NodeUrl,
     tls: Option<Dialler>,
     key: Option<String>,
-    only_creates: bool,
+    /// `If-Match` or `If-None-Match`, to be sent with the value `*`.
+    condition: Option<HeaderName>,
     response_max: Duration,
     idle: Idle,
     /// Whether the node has responded before. If it has, it is worth retrying.
@@ -174,7 +167,7 @@ impl Client {
             node,
             tls,
             key,
-            only_creates: false,
+            condition: None,
             response_max,
             idle,
             was_reached,
@@ -187,18 +180,23 @@ impl Client {
     /// key, and trusts the same certificates.
     pub(crate) fn to_member(&self, address: &str) -> Result<Client, ClientError> {
         let node = NodeUrl::parse(address, self.tls.is_some());
-        Ok(Client {
-            node: node.ok_or_else(|| ClientError::Url(address.to_owned()))?,
+        Ok(self.at(node.ok_or_else(|| ClientError::Url(address.to_owned()))?))
+    }
+
+    /// A client with this one's settings, which has no connection yet.
+    fn at(&self, node: NodeUrl) -> Client {
+        Client {
+            node,
             tls: self.tls.clone(),
             key: self.key.clone(),
-            only_creates: self.only_creates,
+            condition: self.condition.clone(),
             response_max: self.response_max,
             idle: Idle::default(),
             was_reached: AtomicBool::new(false),
             succeeded_at: Mutex::new(None),
             has_reported_retries: AtomicBool::new(false),
             reporter: self.reporter,
-        })
+        }
     }
 
     /// Sets where [`Client::report`] sends its lines. Without this, they are dropped.
@@ -218,10 +216,24 @@ impl Client {
         self
     }
 
-    /// Makes every write fail with `412` if its conversation exists.
-    pub(crate) fn only_creating(mut self) -> Client {
-        self.only_creates = true;
-        self
+    /// A client whose writes fail with `412` if their conversation exists.
+    pub(crate) fn only_creating(&self) -> Client {
+        self.with_condition(header::IF_NONE_MATCH)
+    }
+
+    /// A client whose writes fail with `412` unless their conversation exists. Its `PUT` may drop metadata.
+    pub(crate) fn only_updating(&self) -> Client {
+        self.with_condition(header::IF_MATCH)
+    }
+
+    fn with_condition(&self, condition: HeaderName) -> Client {
+        Client {
+            condition: Some(condition),
+            idle: self.idle.clone(),
+            was_reached: self.was_reached.load(Ordering::Relaxed).into(),
+            succeeded_at: Mutex::new(*self.succeeded_at.lock()),
+            ..self.at(self.node.clone())
+        }
     }
 
     /// Sends no API key. For servers that are not part of the cluster, and for requests that need none.
@@ -245,79 +257,6 @@ impl Client {
     pub(crate) async fn ask_text(&self, path: &str) -> Result<String, ClientError> {
         let body = self.exchange(Method::GET, path, Bytes::new()).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
-    }
-
-    /// Returns the response's bytes. Retries while the node is temporarily unavailable, so use it only for
-    /// requests that may be sent twice. A command that is under way also waits for a lost quorum to return,
-    /// but its first request does not.
-    pub(crate) async fn patiently(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Bytes, ClientError> {
-        let is_first = !self.was_reached.load(Ordering::Relaxed);
-        // A node may take its whole request timeout to reject a read. Only reads are abandoned, since the
-        // outcome of a write would be unknown.
-        let lost_quorum = async {
-            sleep(QUIET_MAX).await;
-            quorum::require(self).await
-        };
-        tokio::select! {
-            biased;
-            Err(problem) = lost_quorum, if is_first && method == Method::GET => Err(ClientError::Outage(problem)),
-            response = self.retrying(&method, path, body, is_first) => response,
-        }
-    }
-
-    async fn retrying(
-        &self,
-        method: &Method,
-        path: &str,
-        body: Bytes,
-        is_first: bool,
-    ) -> Result<Bytes, ClientError> {
-        let mut attempts = 1;
-        let mut report_at = Some(Instant::now() + QUIET_MAX);
-        loop {
-            let error = match self.exchange(method.clone(), path, body.clone()).await {
-                Err(error) if attempts < ATTEMPTS_MAX && self.is_transient(&error) => error,
-                response => return response,
-            };
-            if report_at.take_if(|at| Instant::now() >= *at).is_some() {
-                if is_first && matches!(&error, ClientError::Rejected { code, .. } if code == UNAVAILABLE) {
-                    quorum::require(self).await.map_err(ClientError::Outage)?;
-                }
-                self.report_retry(&error);
-            }
-            attempts += usize::from(!self.is_waiting_its_turn(&error));
-            sleep(ATTEMPTS_APART).await;
-        }
-    }
-
-    pub(crate) fn report_retry(&self, error: &ClientError) {
-        if !self.has_reported_retries.swap(true, Ordering::Relaxed) {
-            self.report(&format!("{error}; retrying"));
-        }
-    }
-
-    /// Whether a request has only lost a rate limit's turn to other requests of this client. That does not
-    /// count as an attempt, or a command with many concurrent requests would fail while it makes progress.
-    pub(crate) fn is_waiting_its_turn(&self, error: &ClientError) -> bool {
-        error.is_rate_limit() && self.succeeded_at.lock().is_some_and(|at| at.elapsed() < QUIET_MAX)
-    }
-
-    /// Whether a retry can succeed.
-    pub(crate) fn is_transient(&self, error: &ClientError) -> bool {
-        match error {
-            ClientError::Rejected { status, said, .. } => {
-                matches!(status, 429 | 503) && !said.contains(HALTED)
-            }
-            ClientError::Unreachable { .. } | ClientError::NoResponse { .. } => {
-                self.was_reached.load(Ordering::Relaxed)
-            }
-            _ => false,
-        }
     }
 
     pub(crate) async fn exchange(
@@ -418,8 +357,8 @@ impl Client {
     fn request(&self, method: Method, path: &str) -> http::request::Builder {
         let uri = format!("{}{path}", self.node.path);
         let mut request = Request::builder().method(method).uri(uri).header(header::HOST, self.name());
-        if self.only_creates {
-            request = request.header(header::IF_NONE_MATCH, "*");
+        if let Some(condition) = &self.condition {
+            request = request.header(condition, "*");
         }
         match &self.key {
             Some(key) => request.header(header::AUTHORIZATION, format!("Bearer {key}")),
@@ -603,20 +542,6 @@ mod tests {
 
     use super::*;
     use crate::client::testing::node_with;
-    use crate::shards::Unavailable;
-
-    #[tokio::test]
-    async fn a_rate_limit_costs_no_attempt_while_other_requests_succeed() {
-        let limited = (429, r#"{"error": "rate_limited", "message": "Too many requests"}"#);
-        let down = (503, r#"{"error": "unavailable", "message": "No leader"}"#);
-        let (client, _) = node_with(&[limited, (200, "{}"), limited, down]);
-        let mut waits = Vec::new();
-        for _ in 0..4 {
-            let response = client.exchange(Method::GET, "/v1/conversations", Bytes::new()).await;
-            waits.extend(response.err().map(|error| client.is_waiting_its_turn(&error)));
-        }
-        assert_eq!(waits, [false, true, false]);
-    }
 
     #[tokio::test]
     async fn a_wrong_scheme_is_named_with_the_right_url() {
@@ -663,16 +588,6 @@ mod tests {
             );
         }
         append().await.expect("confirmed");
-    }
-
-    #[tokio::test]
-    async fn a_halted_group_is_not_retried() {
-        let (client, _) = node_with(&[]);
-        let is_retried = |why: Unavailable| {
-            let (code, said) = (UNAVAILABLE.to_owned(), why.to_string());
-            client.is_transient(&ClientError::Rejected { status: 503, code, current_version: None, said })
-        };
-        assert!(is_retried(Unavailable::NoLeader) && !is_retried(Unavailable::Halted { group: 7 }));
     }
 
     #[test]

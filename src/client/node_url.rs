@@ -2,7 +2,7 @@
 
 use http::Uri;
 
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NodeUrl {
     pub(crate) is_https: bool,
     pub(crate) host: String,

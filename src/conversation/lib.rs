@@ -33,17 +33,18 @@ mod window;
 pub use codec::{CodecError, Reader, Writer};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::checkpoints::WriteCheckpoints;
-pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_21, Put};
+pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_22, Put};
 pub use commands::contents::Contents;
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;
 pub use commands::edit::EditEvent;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
-pub use commands::moved_on::{MAX_TRANSCRIPT_AGE, is_note};
+pub use commands::moved_on::MAX_TRANSCRIPT_AGE;
 pub use commands::outcome::{Outcome, Written};
 pub use commands::patch_event::PatchEvent;
 pub use commands::queue::TakeQueued;
+pub use commands::redact_quote::RedactQuote;
 pub use commands::replies::apply::ChunksWritten;
 pub use commands::replies::turns::IfReplying;
 pub use commands::replies::{BeginReply, ChangeReply, EndReply, ReplyStep};
@@ -55,7 +56,6 @@ pub use fork::{Fill, FillPart, Fork, ForkPlan, Records};
 pub use id::{ConversationId, IdDigest, InvalidId, MAX_ID_BYTES};
 pub use messages::codec::FrameLocation;
 pub use messages::hints::{Hints, Receipt};
-pub use messages::interactions::GEMINI_INTERACTIONS;
 pub use messages::kinds::{is_file, may_bind_reasoning};
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
@@ -88,6 +88,7 @@ pub use record::log::{
     plan_events_without, version_after_event, versions_from,
 };
 pub use record::metadata::{field_texts, patched};
+pub use record::obligation::{Lease, Rescue};
 pub use record::origin::{ForkSource, Origin, SourceRef, Uncopied};
 pub use record::outline::{Outline, STRETCH_RUNS};
 pub use record::pins::{ForkPin, ForkRef, MAX_PINS};
@@ -136,7 +137,7 @@ pub use window::{
     PlanError, PlannedMessage, Reason, ReasoningRule, STALLED_REPLIES_MIN, Segment, Shortened, Source,
     SourceKind, Stall, SummaryDraft, SummaryInputLimits, SummaryStatus, WindowPlan, WindowQuery,
     check_summary, folded, marker_tokens, newest_replies, newest_user_message, plan_compaction,
-    plan_served_window, plan_usage, plan_window,
+    plan_served_window, plan_usage, plan_window, summary_end,
 };
 
 #[cfg(test)]

@@ -121,8 +121,11 @@ impl Harness {
         let command = Command { guard, ..Command::new(self.id.clone(), self.now_ms, action) };
         let mut command = command.under(self.rules.min(Rules::Protocol16));
         self.latest_clock_ms.inspect(|latest_ms| command.count_expiry_from(*latest_ms));
-        if self.rules == Rules::Protocol18 {
+        if self.rules >= Rules::Protocol18 {
             command.identify_erased();
+        }
+        if self.rules >= Rules::Protocol22 {
+            command.reach_all_summaries();
         }
         command
     }

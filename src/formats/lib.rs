@@ -72,7 +72,6 @@ pub mod sync;
 pub mod tokens;
 pub mod view;
 
-use fastpaca_conversation::GEMINI_INTERACTIONS;
 #[cfg(feature = "rules")]
 pub use providers::rules::broken as broken_rules;
 
@@ -106,7 +105,7 @@ impl Format {
             Format::OpenaiResponses => "openai-responses",
             Format::Anthropic => "anthropic",
             Format::Gemini => "gemini",
-            Format::GeminiInteractions => GEMINI_INTERACTIONS,
+            Format::GeminiInteractions => "gemini-interactions",
             Format::Bedrock => "bedrock",
             Format::AiSdk => "ai-sdk",
         }

@@ -197,6 +197,14 @@ metrics! {
     reply_entries_total: Counter() = "fastpaca_reply_entries_total",
     /// Replies that this node ended as leader, because their writer was silent or took more than an hour.
     replies_abandoned_total: Counter() = "fastpaca_replies_abandoned_total",
+    /// Leases that this node ended as leader, because a worker ran tools for longer than `tool_seconds`.
+    leases_expired_total: Counter() = "fastpaca_leases_expired_total",
+    /// Conversations in which a reply is due, in the groups that this node leads. At most 100,000.
+    due_conversations: Gauge() = "fastpaca_due_conversations",
+    /// How long the oldest due conversation has waited for a worker, in the groups that this node leads.
+    oldest_due_seconds: Gauge() = "fastpaca_oldest_due_seconds",
+    /// Conversations whose turn has failed, in the groups that this node leads. At most 100,000.
+    failed_conversations: Gauge() = "fastpaca_failed_conversations",
     /// Events appended to the groups that this node leads, finished replies included.
     appended_events_total: Counter() = "fastpaca_appended_events_total",
     /// Bytes of message bodies appended to the groups that this node leads.

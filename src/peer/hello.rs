@@ -17,14 +17,14 @@ use bytes::{Buf, BufMut};
 
 use super::Lane;
 use super::secrets::{KEYS_MAX, KeyId, Tag};
-use crate::conversation::{OLDEST_PROTOCOL, PROTOCOL_21};
+use crate::conversation::{OLDEST_PROTOCOL, PROTOCOL_22};
 use crate::metrics::REJECTIONS;
 
 /// Largest message of a handshake.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, PROTOCOL_21);
+pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, PROTOCOL_22);
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -18,6 +18,7 @@ mod linux;
 #[cfg(any(target_os = "macos", test))]
 #[cfg_attr(target_os = "linux", expect(dead_code, reason = "only its own tests use it here"))]
 mod macos;
+pub(crate) mod signals;
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("the server runs on Linux and macOS: see docs/platforms.md");
 
@@ -85,24 +86,6 @@ pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
         Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error) => Ok(()),
         result => Ok(result?),
     }
-}
-
-/// The signals with which people and supervisors ask a process to stop.
-pub(crate) const STOP_SIGNALS: [i32; 2] = [libc::SIGINT, libc::SIGTERM];
-
-/// The other signals that would end the process, and that it can survive. An ignored one is left out, so that
-/// a command under `nohup` outlives its terminal.
-pub(crate) fn other_ending_signals() -> impl Iterator<Item = i32> {
-    use libc::{SIGABRT, SIGALRM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ};
-    let all = [SIGHUP, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGXCPU, SIGXFSZ];
-    all.into_iter().filter(|signal| !is_ignored(*signal))
-}
-
-#[expect(unsafe_code, reason = "the structure is valid with zeros, and without a new action nothing changes")]
-fn is_ignored(signal: libc::c_int) -> bool {
-    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
-    let is_read = unsafe { libc::sigaction(signal, std::ptr::null(), &raw mut action) } == 0;
-    is_read && action.sa_sigaction == libc::SIG_IGN
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ impl Shards {
 
     /// Fails unless every member confirms that it has no archive.
     async fn check_no_archive(&self) -> Result<(), String> {
-        let members = self.0.erasing.members().await.map_err(|why| why.to_string())?;
+        let members = self.state.erasing.members().await.map_err(|why| why.to_string())?;
         for (name, report) in members.reports {
             let report =
                 report.map_err(|why| format!("{name} cannot be asked whether it has an archive: {why}"))?;

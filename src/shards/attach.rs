@@ -37,14 +37,15 @@ impl Shards {
         let beats = local.beats();
         let new_pins = local.new_pins();
         let earlier_ends = local.earlier_ends();
-        if self.0.attached.set(Attached::new(local, links, placement)).is_ok() {
-            let shards = || Arc::downgrade(&self.0);
+        if self.state.attached.set(Attached::new(local, links, placement)).is_ok() {
+            let shards = || Arc::downgrade(&self.state);
             tokio::spawn(readiness::prove_replicas(shards(), beats));
             tokio::spawn(list_notices::follow_changes(shards(), beats));
             tokio::spawn(upkeep::copies::copy_forks(shards(), new_pins));
             tokio::spawn(upkeep::erasures::finish_erasures(shards()));
             tokio::spawn(upkeep::expiry::end_conversations(shards(), earlier_ends, beats));
             tokio::spawn(upkeep::replies::tend_replies(shards(), beats));
+            tokio::spawn(upkeep::turns::measure_turns(shards(), beats));
         }
     }
 }

@@ -37,14 +37,14 @@ struct Forking<'a> {
 impl Forking<'_> {
     fn begin(shards: &Shards) -> Forking<'_> {
         let since = Instant::now();
-        shards.0.forking.lock().push(since);
+        shards.state.forking.lock().push(since);
         Forking { shards, since }
     }
 }
 
 impl Drop for Forking<'_> {
     fn drop(&mut self) {
-        let mut forking = self.shards.0.forking.lock();
+        let mut forking = self.shards.state.forking.lock();
         if let Some(at) = forking.iter().position(|since| *since == self.since) {
             forking.swap_remove(at);
         }
@@ -55,7 +55,7 @@ impl Shards {
     /// The age of the oldest unfinished request for a fork on this node. An older pin cannot belong to any of
     /// these requests.
     pub fn forking_for(&self) -> Duration {
-        self.0.forking.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+        self.state.forking.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Creates `id` as a copy of the first `at_seq` events of `source`, if `id` meets the preconditions in

@@ -23,7 +23,7 @@ use super::routing::limits::ServedLimits;
 use super::routing::placement::group_of;
 use super::types::errors::Unavailable;
 use super::upkeep::erasures::ErasureUpkeep;
-use super::upkeep::long_stops::LongStops;
+use super::upkeep::hold::Hold;
 use crate::conversation::ConversationId;
 use crate::store::Failure;
 use crate::tokens::Estimator;
@@ -35,7 +35,10 @@ const SEGMENT_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// The shards of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Shards(pub(super) Arc<ShardsState>, pub(super) Fences);
+pub struct Shards {
+    pub(super) state: Arc<ShardsState>,
+    pub(super) fences: Fences,
+}
 
 pub(super) struct ShardsState {
     /// Set once recovery is done. Before that, the API serves health checks only.
@@ -56,7 +59,7 @@ pub(super) struct ShardsState {
     pub served: ServedLimits,
     pub protocol: RequiredProtocol,
     pub erasing: ErasureUpkeep,
-    pub long_stops: OnceLock<LongStops>,
+    pub hold: OnceLock<Arc<Hold>>,
     /// When each unfinished request for a fork began.
     pub forking: Mutex<Vec<Instant>>,
     pub assembly: Assembly,
@@ -97,7 +100,7 @@ impl Shards {
             served: ServedLimits::new(),
             protocol: RequiredProtocol::default(),
             erasing: ErasureUpkeep::default(),
-            long_stops: OnceLock::new(),
+            hold: OnceLock::new(),
             forking: Mutex::default(),
             assembly: Assembly::default(),
             request_timeout,
@@ -115,87 +118,87 @@ impl Shards {
 
     /// A handle without a fence.
     pub(super) fn of(state: Arc<ShardsState>) -> Self {
-        Self(state, Fences::default())
+        Self { state, fences: Fences::default() }
     }
 
     /// Sets where trimmed messages are read from. Only the first call counts.
     pub fn set_cold_store(&self, store: Arc<dyn ColdStore>) {
-        self.0.archive.set(store);
+        self.state.archive.set(store);
     }
 
     /// Rejects windows that take more than `bytes_max` in a response between nodes. Only the first call
     /// counts.
     pub fn bound_windows(&self, bytes_max: u64) {
-        let _ = self.0.window_bytes_max.set(bytes_max);
+        let _ = self.state.window_bytes_max.set(bytes_max);
     }
 
-    /// Holds the expiries that these stops have made overdue. Call it before [`Shards::attach`].
-    pub fn hold_expiries(&self, stops: LongStops) {
-        let _ = self.0.long_stops.set(stops);
+    /// Holds the expiries that long stops have made overdue. Call it before [`Shards::attach`].
+    pub fn hold_expiries(&self, hold: Arc<Hold>) {
+        let _ = self.state.hold.set(hold);
     }
 
     /// Empties the cache of reduced messages, which may still contain erased content.
     pub fn forget_placeholders(&self) {
-        self.0.placeholders.clear();
+        self.state.placeholders.clear();
     }
 
     /// Rejects forks whose initial state exceeds `bytes_max`, since that state is one log entry. Only the
     /// first call counts.
     pub fn bound_forks(&self, bytes_max: u64) {
-        let _ = self.0.fork_bytes_max.set(bytes_max);
+        let _ = self.state.fork_bytes_max.set(bytes_max);
     }
 
     /// Rejects commands that do not fit into a journal segment of this size. Only the first call counts.
     pub fn bound_commands(&self, segment_bytes: usize) {
-        let _ = self.0.command_bytes_max.set(segment_bytes.saturating_sub(SEGMENT_OVERHEAD_BYTES));
+        let _ = self.state.command_bytes_max.set(segment_bytes.saturating_sub(SEGMENT_OVERHEAD_BYTES));
     }
 
     pub(super) fn command_bytes_max(&self) -> usize {
-        self.0.command_bytes_max.get().copied().unwrap_or(usize::MAX)
+        self.state.command_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
     pub(super) fn fork_bytes_max(&self) -> u64 {
-        self.0.fork_bytes_max.get().copied().unwrap_or(u64::MAX)
+        self.state.fork_bytes_max.get().copied().unwrap_or(u64::MAX)
     }
 
     /// The most bytes of messages in one response.
     pub fn window_bytes_max(&self) -> u64 {
-        self.0.window_bytes_max.get().copied().unwrap_or(u64::MAX)
+        self.state.window_bytes_max.get().copied().unwrap_or(u64::MAX)
     }
 
     /// Stops or resumes accepting writes; reads go on. For the only node of a cluster.
     pub fn reject_writes(&self, reject: bool) {
-        self.0.rejects_writes.store(reject, Ordering::Relaxed);
+        self.state.rejects_writes.store(reject, Ordering::Relaxed);
     }
 
     pub fn rejects_writes(&self) -> bool {
-        self.0.rejects_writes.load(Ordering::Relaxed)
+        self.state.rejects_writes.load(Ordering::Relaxed)
     }
 
     /// Makes the node unready while its replicas move to other nodes. It goes on serving by forwarding
     /// requests.
     pub fn set_moving_out(&self, moving_out: bool) {
-        self.0.moving_out.store(moving_out, Ordering::Relaxed);
+        self.state.moving_out.store(moving_out, Ordering::Relaxed);
         if moving_out {
             // If the drain is cancelled, the node is ready again once it has all the groups that it should
             // have.
-            self.0.was_ready.store(false, Ordering::Relaxed);
+            self.state.was_ready.store(false, Ordering::Relaxed);
         }
     }
 
     /// Keeps the node from becoming ready until `lacking` returns `None`. Only the first call counts.
     pub fn require_share(&self, lacking: impl Fn() -> Option<String> + Send + Sync + 'static) {
-        let _ = self.0.lacking_share.set(Box::new(lacking));
+        let _ = self.state.lacking_share.set(Box::new(lacking));
     }
 
     /// Marks the node as about to stop.
     pub fn leave(&self) {
-        self.0.leaving.store(true, Ordering::Relaxed);
+        self.state.leaving.store(true, Ordering::Relaxed);
     }
 
     /// Whether the node is about to stop.
     pub fn is_leaving(&self) -> bool {
-        self.0.leaving.load(Ordering::Relaxed)
+        self.state.leaving.load(Ordering::Relaxed)
     }
 
     /// The IDs of this node and of the conversation's likely leader, which serves it without forwarding.
@@ -206,6 +209,6 @@ impl Shards {
     }
 
     pub(super) fn attached(&self) -> Result<&Attached, Unavailable> {
-        self.0.attached.get().ok_or(Unavailable::Starting)
+        self.state.attached.get().ok_or(Unavailable::Starting)
     }
 }

@@ -9,8 +9,8 @@
 //! The modules, from top to bottom:
 //! - `readiness` and `attach`: starting to serve.
 //! - `remote`: calls between nodes.
-//! - `forks`, `writes`, `replies`, `history`, `others` and `reads`: what is done for a request, on this node
-//!   or by asking another one.
+//! - `forks`, `redaction`, `writes`, `replies`, `history`, `others` and `reads`: what is done for a request,
+//!   on this node or by asking another one.
 //! - `absent_archive`: an operator's declaration that no archive exists.
 //! - `fence`: keeps a request away from a conversation that was created after the one that it means.
 //! - `protocol`: keeps commands from nodes that cannot read them.
@@ -34,6 +34,7 @@ mod others;
 mod protocol;
 mod readiness;
 mod reads;
+mod redaction;
 mod remote;
 mod replies;
 mod routing;
@@ -66,6 +67,7 @@ pub use self::reads::list_watcher::ListWatcher;
 pub use self::reads::search::{Hit, Resume, SearchPage, SearchQuery};
 pub use self::reads::sent::{SentPage, SentQuery, SentSummary};
 pub use self::reads::watcher::Watcher;
+pub use self::redaction::{RedactError, Redacted};
 pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, ReplyNews, ReplyReader};
 pub use self::routing::placement::{self, Placement};
 pub use self::types::backup::{Cursor, DigestPage, Excerpt, InventoryPage, RestoringCommand};
@@ -80,9 +82,9 @@ pub use self::types::erasures::{
 pub use self::types::errors::{ReadError, Unavailable, UnknownOutcome, WriteError};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
-    ChangePage, CompactionRead, CompactionStep, Consistency, EventPage, EventsQuery, Forecast, FoundEvent,
-    ReadOptions, Reused, Scan, Search, SectionKey, Selection, StoredEvent, StreamedVersion, Usage, Window,
-    WindowMessage, WindowNote, WindowRead,
+    ChangePage, CompactionRead, CompactionStep, Consistency, EventName, EventPage, EventsQuery, Forecast,
+    FoundEvent, ReadOptions, Reused, Scan, Search, SectionKey, Selection, StoredEvent, StreamedVersion,
+    Usage, Window, WindowMessage, WindowNote, WindowRead, at_least,
 };
-pub use self::upkeep::long_stops::LongStops;
+pub use self::upkeep::hold::Hold;
 pub use crate::store::{ListPosition, Trimmable};

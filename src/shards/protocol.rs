@@ -41,12 +41,12 @@ pub(super) struct RequiredProtocol {
 impl Shards {
     /// Sets who makes the cluster require a version. Only the first call counts.
     pub fn require_protocol_by(&self, cluster: Arc<dyn RequireProtocol>) {
-        let _ = self.0.protocol.cluster.set(cluster);
+        let _ = self.state.protocol.cluster.set(cluster);
     }
 
     /// Notes which version the cluster state requires.
     pub fn protocol_is_required(&self, protocol: u16) {
-        self.0.protocol.known.fetch_max(protocol, Ordering::Relaxed);
+        self.state.protocol.known.fetch_max(protocol, Ordering::Relaxed);
     }
 
     /// Whether all members speak a version now. For a read or a call that has a fallback for older nodes.
@@ -61,19 +61,19 @@ impl Shards {
         if self.requires_protocol(protocol) {
             return Ok(());
         }
-        Ok(self.0.protocol.cluster.get().ok_or(Unavailable::Starting)?.check(protocol)?)
+        Ok(self.state.protocol.cluster.get().ok_or(Unavailable::Starting)?.check(protocol)?)
     }
 
     /// Whether the cluster already requires a version. For what is stored although no request asked for it,
     /// which must not make an upgrade final.
     pub fn requires_protocol(&self, protocol: u16) -> bool {
-        self.0.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
+        self.state.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
     }
 
     /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member has an older
     /// protocol.
     pub async fn require_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
-        let required = &self.0.protocol;
+        let required = &self.state.protocol;
         let is_known = || self.requires_protocol(protocol);
         if is_known() {
             return Ok(());

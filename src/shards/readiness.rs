@@ -56,7 +56,7 @@ impl Shards {
         if readiness != Readiness::Ready {
             return readiness;
         }
-        self.0.was_ready.store(true, Ordering::Relaxed);
+        self.state.was_ready.store(true, Ordering::Relaxed);
         let Ok(attached @ Attached { local, .. }) = self.attached() else { return readiness };
         if !local.has_space() {
             let reason = no_space(&**local);
@@ -78,10 +78,10 @@ impl Shards {
     /// What [`Shards::readiness`] would be if this node's disk had space. Other nodes are told this. If they
     /// were told that full nodes are unready, full nodes would depend on each other.
     fn readiness_with_space(&self) -> Readiness {
-        if self.0.failure.is_raised() {
+        if self.state.failure.is_raised() {
             return Readiness::Degraded(Unavailable::Failed.to_string());
         }
-        let flags = [&self.0.rejects_writes, &self.0.moving_out, &self.0.leaving];
+        let flags = [&self.state.rejects_writes, &self.state.moving_out, &self.state.leaving];
         if flags.iter().any(|flag| flag.load(Ordering::Relaxed)) {
             return Readiness::Draining;
         }
@@ -92,8 +92,8 @@ impl Shards {
         if attached.local.disk_hangs() {
             return Readiness::Degraded("the disk takes no writes, and reports no error".into());
         }
-        let was_ready = self.0.was_ready.load(Ordering::Relaxed);
-        let share = || self.0.lacking_share.get().filter(|_| !was_ready).and_then(|lacking| lacking());
+        let was_ready = self.state.was_ready.load(Ordering::Relaxed);
+        let share = || self.state.lacking_share.get().filter(|_| !was_ready).and_then(|lacking| lacking());
         match share().or_else(|| self.lack(attached, was_ready)) {
             None => Readiness::Ready,
             Some(lack) if was_ready => Readiness::Degraded(lack),
@@ -122,7 +122,7 @@ impl Shards {
         if attached.placement().is_empty() {
             return Some("the node does not know yet which nodes host what".into());
         }
-        let mut electing = self.0.electing.lock();
+        let mut electing = self.state.electing.lock();
         let was_electing = mem::take(&mut *electing);
         let mut leaderless = None;
         let mut cut_off = None;

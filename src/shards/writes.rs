@@ -47,21 +47,7 @@ impl Shards {
         mut guard: Guard,
         action: Action,
     ) -> Result<Outcome, WriteError> {
-        guard.since = self.1.of(id);
-        if !self.requires_protocol(guard.required_protocol()) && action.required_protocol() <= PROTOCOLS.0 {
-            // Boxed, so that this rarely used future does not enlarge the future of every write.
-            return Box::pin(self.propose_after_read(id, guard, action)).await;
-        }
-        self.submit(id, guard, action).await
-    }
-
-    /// Proposes a command with exactly this guard.
-    pub(super) async fn submit(
-        &self,
-        id: &ConversationId,
-        guard: Guard,
-        action: Action,
-    ) -> Result<Outcome, WriteError> {
+        guard.since = self.fences.of(id);
         // Only the encoding is kept while the command is pending, so that its bodies are in memory once.
         let command = self.stamped(Command::proposed(id.clone(), guard, action)).await?;
         match self.replicate(group_of(id), command.clone()).await? {
@@ -157,7 +143,7 @@ impl Shards {
     }
 
     pub(super) async fn replicate(&self, group: u16, command: Bytes) -> Result<Outcome, WriteError> {
-        if self.0.failure.is_raised() {
+        if self.state.failure.is_raised() {
             return Err(Unavailable::Failed.into());
         }
         let attached = self.attached()?;
@@ -166,9 +152,9 @@ impl Shards {
             // Boxed, so that this rarely used future does not enlarge the future of every write.
             Box::pin(self.require_protocol(protocol)).await?;
         }
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         let weight = command.len().min(PROPOSED_BYTES_MAX) as u32;
-        let permit = timeout_at(deadline.respond_by, self.0.proposed_bytes.acquire_many(weight)).await;
+        let permit = timeout_at(deadline.respond_by, self.state.proposed_bytes.acquire_many(weight)).await;
         let Ok(Ok(_permit)) = permit else {
             return Err(Unavailable::TooManyProposals.into());
         };

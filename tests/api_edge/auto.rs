@@ -241,3 +241,75 @@ async fn a_chat_that_began_with_a_document_takes_another() {
     client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 1})).await.expect(200);
     assert!(fit(&client, &path, call).await.to_string().contains("The lease is due."));
 }
+
+fn words(role: &str, count: usize) -> Value {
+    json!({"role": role, "content": "word ".repeat(count)})
+}
+
+#[tokio::test]
+async fn a_budget_for_messages_only_leaves_out_the_prompt() {
+    let client = Client::shared();
+    // A prompt of 7,500 tokens is billed from the first reply on, or only from a later one.
+    for first_billed in [0, 9] {
+        let id = begun(&client, json!("auto")).await;
+        for turn in 0..12 {
+            let mut reply = words("assistant", 100);
+            if turn >= first_billed {
+                reply["metadata"] = json!({"usage": {"prompt_tokens": 7_520 + turn * 150}});
+            }
+            client.post(&id, json!({"events": [reply, words("user", 40)]})).await.expect(201);
+        }
+        let count = |window: Value| window["messages"].as_array().unwrap().len();
+        let path = format!("{id}/window?messages_only=true");
+        assert_eq!(count(client.get(&path).await.expect(200).json), 26);
+        let prompt = json!({"instructions": "rule ".repeat(9_000), "tools": model_call()["tools"]});
+        assert_eq!(count(fit(&client, &path, prompt).await), 26);
+        client.get(&format!("{id}/compaction?messages_only=true")).await.expect(204);
+        if first_billed == 0 {
+            assert!(count(client.get(&format!("{id}/window")).await.expect(200).json) < 26);
+        }
+
+        // A budget that somebody has chosen still stands for the context of a posted call.
+        client.put(&id, json!({"token_budget": 20_000})).await.expect(200);
+        let window = fit(&client, &path, json!({"output_tokens": 1_000})).await;
+        assert_eq!(number(&window, "budget_tokens") + number(&window, "reserved_tokens"), 18_000);
+    }
+}
+
+#[tokio::test]
+async fn a_budget_for_messages_only_never_shortens_the_newest_user_message() {
+    let client = Client::shared();
+    let said = |role: &str, text: &str, tokens: usize| json!({"role": role, "content": format!("{text}{}", " word".repeat(tokens)), "token_count": tokens});
+    let is_whole = |request: &Value, message: &Value| {
+        request["request"]["messages"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["content"] == message["content"])
+    };
+    for (task_tokens, newest_tokens) in [(10, 7_900), (7_000, 1_500), (7_000, 7_995), (14_000, 5_000)] {
+        let id = fresh("whole");
+        let path = format!("{id}/window?format=openai-chat&messages_only=true");
+        let newest = said("user", "Newest", newest_tokens);
+        let events = json!([said("user", "Task", task_tokens), said("assistant", "Yes", 10), newest]);
+        client.post(&id, json!({"create": {"policy": "auto"}, "events": events})).await.expect(201);
+        assert!(
+            is_whole(&client.get(&path).await.expect(200).json, &newest),
+            "{task_tokens} {newest_tokens}"
+        );
+
+        client.post(&id, json!({"event": said("user", "Document", 14_000)})).await.expect(201);
+        client.get(&path).await.fails(409, "over_budget");
+        client.get(&format!("{id}/window?format=openai-chat")).await.expect(200);
+        client.post(&id, json!({"event": said("user", "Never mind", 10)})).await.expect(201);
+        client.get(&path).await.expect(200);
+    }
+
+    // The task is the newest user message during its own tool rounds too.
+    let id = fresh("whole");
+    let task = said("user", "Task", 7_800);
+    client.post(&id, json!({"create": {"policy": "auto"}, "event": task})).await.expect(201);
+    client.post(&id, json!({"events": round(0, 2_000)})).await.expect(201);
+    let path = format!("{id}/window?format=openai-chat&messages_only=true");
+    assert!(is_whole(&client.get(&path).await.expect(200).json, &task));
+}

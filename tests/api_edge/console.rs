@@ -13,6 +13,7 @@ use crate::timed::timed;
 
 mod address;
 mod current;
+mod hits;
 mod operator;
 mod truth;
 

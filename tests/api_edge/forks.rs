@@ -50,8 +50,9 @@ async fn a_fork_continues_independently() {
     assert_eq!(state, [json!(3), json!({"user": "42"}), json!(900), json!(3_600)]);
     assert_eq!(log(&client, &id).await, before.0[..3]);
     assert_eq!(shown(&client, &id).await.as_array().unwrap()[..], before.1.as_array().unwrap()[..3]);
-    assert_eq!(client.say(&id, "another", 1).await.json["seq"], 4);
-    client.put(&id, json!({"metadata": {}})).await.expect(200);
+    let appended = client.say(&id, "another", 1).await.json;
+    assert_eq!(appended["seq"], 4);
+    client.put(&id, json!({"metadata": {}, "if_version": appended["version"]})).await.expect(200);
     assert_eq!((log(&client, &source).await, shown(&client, &source).await), before);
 
     // It is there now, however often it is asked for.

@@ -259,7 +259,7 @@ async fn large_responses_are_compressed_for_distant_clients() {
     client.create(&id).await;
     let get = async |accepted: &str| {
         let path = client.log(&id);
-        let request = client.request(Method::GET, &path).header("x-forwarded-for", "203.0.113.9");
+        let request = client.request(Method::GET, &path).header("x-forwarded-for", "10.0.0.9");
         request.header(ACCEPT_ENCODING, accepted).send().await.unwrap()
     };
     assert!(!get("gzip").await.headers().contains_key("content-encoding"), "small");
@@ -290,7 +290,7 @@ async fn no_accepted_coding_causes_a_rejection() {
     let events = vec![user("a"); 1_000];
     for (accepted, last_seq) in [("br, *;q=0", 1_000), ("identity;q=0", 2_000), ("gzip;q=0, *;q=0", 3_000)] {
         let request = client.request(Method::POST, &client.log(&id)).header(ACCEPT_ENCODING, accepted);
-        let request = request.header("forwarded", "for=203.0.113.9");
+        let request = request.header("forwarded", "for=10.0.0.9");
         let response = Response::of(request.json(&json!({"events": events}))).await.expect(201);
         assert!(response.text.len() > 1_024);
         assert_eq!(response.header("content-encoding"), "");

@@ -98,3 +98,27 @@ async fn a_blocked_request_is_not_retried_but_an_invalid_one_is() {
         assert_eq!((&advice["reason"], advice["retry"].is_null()), (&json!(reason), reason == "content"));
     }
 }
+
+#[tokio::test]
+async fn the_widget_of_google_search_takes_no_room() {
+    let client = Client::shared();
+    let id = fresh("widget");
+    let widget: String = (0..200).map(|n| format!(".c{n} {{ margin: {n}px; }}\n")).collect();
+    let turn = |n: usize| {
+        let call = format!("s{n}");
+        [
+            says("user_input", &format!("Question {n}")),
+            json!({"type": "google_search_call", "id": call, "arguments": {}, "signature": "c2ln"}),
+            json!({"type": "google_search_result", "call_id": call, "signature": "c2ln",
+                "result": [{"search_suggestions": widget}]}),
+            says("model_output", "At noon."),
+        ]
+    };
+    let events = Vec::from_iter((0..8).flat_map(turn).chain([says("user_input", "And back?")]));
+    let body = json!({"create": {"token_budget": 4_000}, "format": FORMAT, "events": events});
+    client.post(&id, body).await.expect(201);
+    for model in ["", "&model=gemini-3.8-flash"] {
+        let window = client.get(&format!("{id}/window?format={FORMAT}{model}")).await.expect(200).json;
+        assert_eq!(window["request"]["input"], json!(events));
+    }
+}

@@ -120,7 +120,10 @@ async fn changes_of_the_cluster_are_rejected_with_reasons() {
             (r#"{"name": 1}"#, "name must be a string"),
             (r#"{"name": {"name": "other"}}"#, "name must be a string"),
             (r#"["other"]"#, "The body must be an object"),
-            (r#"{"name": "a", "name": "b"}"#, "name is given twice"),
+            (
+                r#"{"name": "a", "name": "b"}"#,
+                "The body is not accepted: duplicate field `name` at line 1 column 20",
+            ),
         ] {
             assert_eq!(body(wrong).await.fails(400, "invalid_request"), message);
         }
@@ -291,6 +294,24 @@ async fn responses_have_the_documented_shape() {
     let path = format!("/v1/erasures/{}", erasing["erasure"]);
     let erasure = Response::of(client.raw(Method::GET, &path)).await.expect(200).json;
     check_shape(&document, "#/components/schemas/Erasure", &erasure);
+}
+
+/// What the generators for Ruby and PHP need, beyond a valid document.
+#[tokio::test]
+async fn the_document_suits_the_generators_for_ruby_and_php() {
+    let response = Response::of(Client::shared().raw(Method::GET, "/openapi.json")).await.expect(200);
+    // Both read an escape above ASCII in a pattern as a byte.
+    let mut escapes = response.text.split(r"\\x").skip(1);
+    assert!(escapes.all(|escape| escape.starts_with(|digit| ('0'..='7').contains(&digit))));
+    // Both drop the fields that a schema does not declare.
+    for name in ["Message", "QueuedMessage"] {
+        let fields = &response.json["components"]["schemas"][name]["properties"];
+        assert!(fields["message"].is_object());
+        // A message's own field of this name can have any type.
+        assert_eq!(fields["message"].get("type"), None);
+        // Ruby cannot read a list that refers to a schema without fields.
+        assert_eq!(fields["parts"]["items"]["type"], "object");
+    }
 }
 
 fn check_shape(document: &Value, reference: &str, value: &Value) {

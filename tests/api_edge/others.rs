@@ -347,3 +347,23 @@ async fn a_policy_skips_a_reference_by_the_type_of_its_part() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_prefix_narrows_searches_and_expansions() {
+    let me = User::new().await;
+    let outside = me.chat(json!([user("The price is 40 million.")])).await;
+    let inside = fresh("calling");
+    let body = json!({"create": {"metadata": {"user": me.name}}, "event": user("The price is a secret.")});
+    me.client.post(&inside, body).await.expect(201);
+    assert_eq!(sources(&me.search("q=price&prefix=calling").await), [&inside]);
+
+    let found = me.search("q=price").await;
+    assert!(sources(&found).contains(&&*outside));
+    let path = format!("{}/others/expand?metadata.user={}&prefix=calling", me.calling, me.name);
+    let body = json!({"references": [found["result"]]});
+    let texts = me.client.send(Method::POST, &path, body).await.expect(200).json["texts"].to_string();
+    assert!(texts.contains("a secret") && !texts.contains("40 million"), "{texts}");
+
+    let path = format!("{}/others?metadata.user={}&prefix=other", me.calling, me.name);
+    me.client.get(&path).await.fails(403, "forbidden");
+}

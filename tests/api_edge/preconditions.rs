@@ -1,26 +1,16 @@
-//! `since` and `if_transcript`. Each test runs on a node whose upgrade is final, which checks them at apply,
-//! and on one whose upgrade is not, which checks them by a read.
+//! `since` and `if_transcript`.
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
 
-use fastpaca::peer::PROTOCOLS;
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Response, message};
 
-use crate::harness::{Client, TestServer, fresh};
-
-static NOT_FINAL: LazyLock<TestServer> =
-    LazyLock::new(|| TestServer::start(|config| config.peer_protocols = Some((PROTOCOLS.0, PROTOCOLS.0))));
-
-fn clients() -> [Client; 2] {
-    [Client::shared(), Client::new(NOT_FINAL.address)]
-}
+use crate::harness::{Client, fresh};
 
 /// A valid request to every route of a conversation, with its query and its body. `W` stands for a writer.
-const REQUESTS: &[(&str, &str, &str)] = &[
+pub(crate) const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET ", "", ""),
     ("PUT ", "", r#"{"token_budget": 900}"#),
     ("DELETE ", "erase=true", ""),
@@ -137,68 +127,58 @@ async fn every_route_rejects_a_stale_since_and_changes_nothing() {
     let routes = BTreeSet::from_iter(routes.map(|route| route.replace("/v1/conversations/{id}", "")));
     assert_eq!(routes, REQUESTS.iter().map(|(route, ..)| route.to_string()).collect());
 
-    for (client, is_final) in clients().into_iter().zip([true, false]) {
-        for &request in REQUESTS.iter().filter(|(route, ..)| is_final || !route.contains("current")) {
-            let chat = Cleared::at(&client).await;
-            let before = chat.state().await;
-            let stale = format!("since={}", chat.old);
-            assert_eq!(chat.ask(request, &stale).await, (409, "erased".into()), "{request:?}");
-            assert_eq!(chat.state().await, before, "{request:?}");
+    let client = Client::shared();
+    for &request in REQUESTS {
+        let chat = Cleared::at(&client).await;
+        let before = chat.state().await;
+        let stale = format!("since={}", chat.old);
+        assert_eq!(chat.ask(request, &stale).await, (409, "erased".into()), "{request:?}");
+        assert_eq!(chat.state().await, before, "{request:?}");
 
-            let (status, error) = chat.ask(request, &format!("since={}", chat.new)).await;
-            assert!(status < 500 && error != "erased", "{request:?} gets {status} {error}");
+        let (status, error) = chat.ask(request, &format!("since={}", chat.new)).await;
+        assert!(status < 500 && error != "erased", "{request:?} gets {status} {error}");
 
-            client.request(Method::DELETE, &format!("{}?erase=true", chat.id)).send().await.unwrap();
-            assert_eq!(chat.ask(request, &stale).await, (409, "erased".into()), "{request:?}");
-            client.get(&chat.id).await.fails(404, "not_found");
-        }
+        client.request(Method::DELETE, &format!("{}?erase=true", chat.id)).send().await.unwrap();
+        assert_eq!(chat.ask(request, &stale).await, (409, "erased".into()), "{request:?}");
+        client.get(&chat.id).await.fails(404, "not_found");
     }
 }
 
 #[tokio::test]
 async fn every_write_that_takes_if_version_takes_if_transcript() {
-    for client in clients() {
-        let mut checked = 0;
-        for &request in
-            REQUESTS.iter().filter(|(route, ..)| !route.starts_with("GET") && !route.contains("window"))
+    let client = Client::shared();
+    let mut checked = 0;
+    for &request in
+        REQUESTS.iter().filter(|(route, ..)| !route.starts_with("GET") && !route.contains("window"))
+    {
+        let chat = Cleared::at(&client).await;
+        let (route, query, body) = request;
+        let path = route.split_once(' ').unwrap().1;
+        // These reject both conditions, or need them only if they have something to change.
+        if ["/compaction", "/others/expand", "/recovery", "/replies/{reply}"].contains(&path)
+            || path.ends_with("/stop")
+            || path.ends_with("/chunks")
+            || path == "/switch"
         {
-            let chat = Cleared::at(&client).await;
-            let (route, query, body) = request;
-            let path = route.split_once(' ').unwrap().1;
-            // These ignore both conditions, or need them only for a new reply.
-            if ["/compaction", "/others/expand", "/recovery", "/replies/{reply}"].contains(&path)
-                || path.ends_with("/stop")
-                || path.ends_with("/chunks")
-                || path == "/switch"
-            {
-                continue;
-            }
-            let before = chat.state().await;
-            let outdated = chat.new - 1;
-            assert_eq!(chat.ask(request, &format!("if_version={outdated}")).await.1, "conflict", "{route}");
-            assert_eq!(
-                chat.ask(request, &format!("if_transcript={outdated}")).await.1,
-                "moved_on",
-                "{route}"
-            );
-            let mut json: Value = serde_json::from_str(body).unwrap_or(json!({}));
-            if path.ends_with("/metadata") {
-                json = json!({"metadata": json});
-            }
-            json["if_transcript"] = outdated.into();
-            if route != "DELETE /retention" {
-                assert_eq!(chat.ask((route, query, &json.to_string()), "").await.1, "moved_on", "{route}");
-            }
-            assert_eq!(
-                chat.ask(request, &format!("if_transcript={}", chat.old)).await.1,
-                "erased",
-                "{route}"
-            );
-            assert_eq!(chat.state().await, before, "{route}");
-            checked += 1;
+            continue;
         }
-        assert!(checked > 15, "{checked}");
+        let before = chat.state().await;
+        let outdated = chat.new - 1;
+        assert_eq!(chat.ask(request, &format!("if_version={outdated}")).await.1, "conflict", "{route}");
+        assert_eq!(chat.ask(request, &format!("if_transcript={outdated}")).await.1, "moved_on", "{route}");
+        let mut json: Value = serde_json::from_str(body).unwrap_or(json!({}));
+        if path.ends_with("/metadata") {
+            json = json!({"metadata": json});
+        }
+        json["if_transcript"] = outdated.into();
+        if route != "DELETE /retention" {
+            assert_eq!(chat.ask((route, query, &json.to_string()), "").await.1, "moved_on", "{route}");
+        }
+        assert_eq!(chat.ask(request, &format!("if_transcript={}", chat.old)).await.1, "erased", "{route}");
+        assert_eq!(chat.state().await, before, "{route}");
+        checked += 1;
     }
+    assert!(checked > 15, "{checked}");
 }
 
 #[tokio::test]
@@ -217,67 +197,61 @@ async fn only_a_change_of_the_transcript_fails_if_transcript() {
         (Method::PUT, "/events/1", json!({"event": message("Edited")}), Some(true)),
         (Method::DELETE, "/events/1", json!({}), Some(true)),
     ];
-    for client in clients() {
-        for (method, path, body, rewritten) in changes.clone() {
-            let id = fresh("transcript");
-            client.create(&id).await;
-            let seen = version(client.say_all(&id, ["One".into(), "Two".into()]).await);
-            assert!(client.send(method, &format!("{id}{path}"), body).await.is_success(), "{path}");
-            let current = version(client.get(&id).await);
-            assert!(current > seen, "{path}");
-            let write = json!({"event": message("Next"), "if_transcript": seen, "idempotency_key": "next"});
-            let response = client.post(&id, write.clone()).await;
-            if let Some(rewritten) = rewritten {
-                response.fails(409, "moved_on");
-                assert_eq!(response.json["rewritten"], rewritten, "{path}");
-                assert_eq!(response.json["current_version"], current, "{path}");
-            } else {
-                let seq = response.expect(201).json["seq"].take();
-                assert_eq!(client.post(&id, write).await.expect(200).json["seq"], seq, "a retry succeeds");
-            }
+    let client = Client::shared();
+    for (method, path, body, rewritten) in changes.clone() {
+        let id = fresh("transcript");
+        client.create(&id).await;
+        let seen = version(client.say_all(&id, ["One".into(), "Two".into()]).await);
+        assert!(client.send(method, &format!("{id}{path}"), body).await.is_success(), "{path}");
+        let current = version(client.get(&id).await);
+        assert!(current > seen, "{path}");
+        let write = json!({"event": message("Next"), "if_transcript": seen, "idempotency_key": "next"});
+        let response = client.post(&id, write.clone()).await;
+        if let Some(rewritten) = rewritten {
+            response.fails(409, "moved_on");
+            assert_eq!(response.json["rewritten"], rewritten, "{path}");
+            assert_eq!(response.json["current_version"], current, "{path}");
+        } else {
+            let seq = response.expect(201).json["seq"].take();
+            assert_eq!(client.post(&id, write).await.expect(200).json["seq"], seq, "a retry succeeds");
         }
     }
 }
 
 #[tokio::test]
 async fn of_concurrent_writes_for_one_transcript_only_one_succeeds() {
-    for client in clients() {
-        let id = fresh("race");
-        client.create(&id).await;
-        let write = |n| client.post(&id, json!({"event": message(&format!("{n}")), "if_transcript": 0}));
-        let mut statuses = Vec::from_iter(join_all((0..8).map(write)).await.iter().map(|it| it.status));
-        statuses.sort_unstable();
-        assert_eq!(statuses, [201, 409, 409, 409, 409, 409, 409, 409]);
-    }
+    let client = Client::shared();
+    let id = fresh("race");
+    client.create(&id).await;
+    let write = |n| client.post(&id, json!({"event": message(&format!("{n}")), "if_transcript": 0}));
+    let mut statuses = Vec::from_iter(join_all((0..8).map(write)).await.iter().map(|it| it.status));
+    statuses.sort_unstable();
+    assert_eq!(statuses, [201, 409, 409, 409, 409, 409, 409, 409]);
 }
 
 #[tokio::test]
 async fn a_retry_does_not_reach_the_next_conversation() {
-    for client in clients() {
-        let chat = Cleared::at(&client).await;
-        let body = json!({"event": {"role": "assistant", "content": "Once"}, "idempotency_key": "once"});
-        client.post(&chat.id, body.clone()).await.expect(201);
-        let path = format!("{}/events?since={}", chat.id, chat.old);
-        let retry = client.send(Method::POST, &path, body).await;
-        retry.fails(409, "erased");
-        assert_eq!(retry.json.get("retry_after_ms"), None);
-    }
+    let client = Client::shared();
+    let chat = Cleared::at(&client).await;
+    let body = json!({"event": {"role": "assistant", "content": "Once"}, "idempotency_key": "once"});
+    client.post(&chat.id, body.clone()).await.expect(201);
+    let path = format!("{}/events?since={}", chat.id, chat.old);
+    let retry = client.send(Method::POST, &path, body).await;
+    retry.fails(409, "erased");
+    assert_eq!(retry.json.get("retry_after_ms"), None);
 }
 
 #[tokio::test]
 async fn a_fork_checks_its_source() {
-    for client in clients() {
-        let chat = Cleared::at(&client).await;
-        for mut fork_of in
-            [json!({"id": chat.id, "at_seq": 1}), json!({"id": chat.id, "at_version": chat.new})]
-        {
-            let id = fresh("fork");
-            fork_of["since"] = chat.old.into();
-            client.put(&id, json!({"fork_of": fork_of})).await.fails(409, "erased");
-            client.get(&id).await.fails(404, "not_found");
-            fork_of["since"] = chat.new.into();
-            client.put(&id, json!({"fork_of": fork_of})).await.expect(201);
-        }
+    let client = Client::shared();
+    let chat = Cleared::at(&client).await;
+    for mut fork_of in [json!({"id": chat.id, "at_seq": 1}), json!({"id": chat.id, "at_version": chat.new})] {
+        let id = fresh("fork");
+        fork_of["since"] = chat.old.into();
+        client.put(&id, json!({"fork_of": fork_of})).await.fails(409, "erased");
+        client.get(&id).await.fails(404, "not_found");
+        fork_of["since"] = chat.new.into();
+        client.put(&id, json!({"fork_of": fork_of})).await.expect(201);
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::{recalling_reply, ui};
 use support::rng::Rng;
 
 use crate::harness::{Client, fresh};
@@ -426,12 +427,79 @@ async fn a_redaction_reaches_the_recall_results_that_quote_the_message() {
     client.send(Method::PUT, &format!("{id}/events/2"), edit).await.expect(200);
 
     let redacted = redact(&client, &format!("{id}/events/14")).await;
-    assert_eq!((&redacted["redacted_results"], &redacted["quoted_by"]), (&json!([8, 19]), &json!([12, 23])));
+    assert_eq!(
+        (&redacted["redacted_results"], &redacted["quoted_by"]),
+        (&json!([8, 12, 19, 23]), &json!([]))
+    );
     assert_eq!(ranges(&redacted["ended_summaries"]), [(7, 8)]);
     let log = client.get(&format!("{id}/events")).await.expect(200).json;
-    let with_secret = log["events"].as_array().unwrap().iter().filter(|it| it.to_string().contains(SECRET));
-    assert_eq!(Vec::from_iter(with_secret.map(|it| &it["seq"])), [12, 23]);
+    assert!(!log.to_string().contains(SECRET), "{log}");
+    assert!(
+        [11, 22].iter().all(|at| log["events"][at].to_string().contains("Hurry.")),
+        "the other part stays"
+    );
     assert!(log["events"][9].to_string().contains("Hello"), "another message's quote stays");
+}
+
+#[tokio::test]
+async fn a_reply_loses_only_the_recall_result_that_quotes_a_redacted_message() {
+    let client = Client::shared();
+    let id = fresh("words");
+    let mut messages =
+        vec![ui("u1", "user", SECRET), ui("a1", "assistant", "Noted"), ui("u2", "user", "Book it")];
+    let sync = async |messages: &[Value]| {
+        let body = json!({"format": "ai-sdk", "create": {}, "messages": messages});
+        let response = client.send(Method::POST, &format!("{id}/sync"), body).await;
+        assert!(response.is_success(), "{}", response.text);
+    };
+    sync(&messages).await;
+    let mut reply =
+        recalling_reply(&client.get(&format!("{id}/recall?seq=1")).await.expect(200).json["text"]);
+    reply["id"] = json!("a2");
+    messages.extend([reply, ui("u3", "user", "Thanks")]);
+    sync(&messages).await;
+    client.send(Method::PATCH, &format!("{id}/events/4/metadata"), json!({"rating": 5})).await.expect(200);
+    let window = format!("{id}/window?format=openai-chat");
+    assert_eq!(client.get(&window).await.expect(200).text.matches(SECRET).count(), 2);
+    // The fork is still being copied.
+    let fork = fresh("fork");
+    client.put(&fork, json!({"fork_of": {"id": id, "at_seq": 5}})).await.expect(201);
+
+    assert_eq!(redact(&client, &format!("{id}/events/u1")).await["redacted_results"], json!([4]));
+    let stale = json!({"from_seq": 3, "to_seq": 4, "read_version": 7, "summary": SECRET});
+    client.send(Method::POST, &format!("{id}/compact"), stale).await.fails(409, "stale_summary");
+    // A list that still has the quote is the same chat.
+    messages.push(ui("u4", "user", "Bye"));
+    sync(&messages).await;
+    for path in [window, client.log(&id)] {
+        let read = client.get(&path).await.expect(200).text;
+        assert!(!read.contains(SECRET) && read.contains("Sunny") && read.contains("Bye"), "{read}");
+    }
+    let reply = client.get(&format!("{id}/events/a2")).await.expect(200).json;
+    assert_eq!((&reply["seq"], &reply["erased"]), (&json!(4), &Value::Null));
+    assert_eq!(reply["metadata"]["rating"], 5);
+    assert!(client.get(&client.log(&fork)).await.expect(200).text.contains("Sunny"));
+}
+
+#[tokio::test]
+async fn a_removal_lifts_the_summary_that_has_read_the_message_as_its_task() {
+    let client = Client::shared();
+    let id = chat_with_secret(&client).await;
+    summarise(&client, &id, (1, 2), "They met.").await;
+    summarise(&client, &id, (4, 4), &format!("The task was {SECRET}.")).await;
+    let removal = json!({"from_seq": 3, "to_seq": 3, "replacement": []});
+    client.send(Method::POST, &format!("{id}/compact"), removal).await.expect(200);
+    let stale = json!({"from_seq": 4, "to_seq": 4, "read_version": 8, "summary": SECRET});
+    client.send(Method::POST, &format!("{id}/compact"), stale).await.fails(409, "stale_summary");
+    let fork = fresh("fork");
+    client.put(&fork, json!({"fork_of": {"id": id, "at_seq": 6}})).await.expect(201);
+    for id in [&id, &fork] {
+        let window = client.get(&format!("{id}/window")).await.expect(200).text;
+        assert!(
+            !window.contains(SECRET) && window.contains("They met.") && window.contains("Noted"),
+            "{window}"
+        );
+    }
 }
 
 #[tokio::test]

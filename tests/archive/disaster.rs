@@ -178,7 +178,7 @@ async fn the_archive_is_restored_with_the_erasures_of_a_destination_and_backups_
     cluster.start_all();
     cluster.wait_ready();
     let operator = Operator::of(&cluster, &postgres);
-    let round = from_manual("backup.md", "--once");
+    let round = from_manual("backup-reference.md", "--once");
     for id in ["erased", "redacted", "living"] {
         begin(&cluster.client(0), id, "hello").await;
     }

@@ -6,7 +6,7 @@ use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, message, text_of};
-use support::messages::recall_round;
+use support::messages::{recall_round, recalling_reply};
 use support::postgres::{Postgres, ROLE};
 use support::{small_node, test_dir, word};
 
@@ -353,19 +353,20 @@ async fn a_redaction_reaches_the_rows_of_summaries_and_of_trimmed_recall_results
     post("events", json!({"events": [message("Hello"), message(&said)], "create": narrow})).await;
     let recalled = client.get(&format!("{chat}/recall?seq=2")).await.expect(200).json;
     post("events", json!({"events": recall_round(&recalled["text"])})).await;
+    post("events", json!({"event": recalling_reply(&recalled["text"])})).await;
     post("events", json!({"events": Vec::from_iter((0..300).map(|n| message(&format!("text {n}"))))})).await;
     for to_seq in [10, 20] {
         post("compact", json!({"to_seq": to_seq, "summary": said})).await;
     }
     world.until("it is trimmed", async || client.metric("fastpaca_trimmed_events_total").await > 0.0).await;
     world.archive_is_the_log().await;
-    assert_eq!(rows_with(&world, &said), 4);
+    assert_eq!(rows_with(&world, &said), 5);
 
     // Otherwise the next batch may be faster than the eraser.
     world.postgres.sql(&format!("REVOKE INSERT ON fastpaca.changes FROM {ROLE}"));
     let redacted = client.request(Method::DELETE, &format!("{chat}/events/2"), None).await.unwrap();
     archive_has_erased(&world, redacted.expect(202).json["erasure"].as_u64().unwrap()).await;
-    assert_eq!(rows_with(&world, &said), 0);
+    assert_eq!((rows_with(&world, &said), rows_with(&world, "Sunny")), (0, 1));
     world.postgres.sql(&format!("GRANT INSERT ON fastpaca.changes TO {ROLE}"));
     world.archive_is_the_log().await;
 }

@@ -84,6 +84,8 @@ async fn lines_have_the_source_of_a_fork_and_the_number_of_an_erasure_and_then_n
     let redaction = ask(Method::DELETE, &format!("{CHAT}/events/1"), json!({}), 202).await;
     let erasure = ask(Method::DELETE, &format!("{CHAT}?erase=true"), json!({}), 202).await;
     send(&server, ROOT, Method::GET, &format!("{CHAT}/recall"), 200).await;
+    send(&server, ROOT, Method::GET, &format!("{CHAT}/replies/current/stream"), 204).await;
+    send(&server, ROOT, Method::GET, "/internal/ids/chat-1", 200).await;
 
     let fields = |line: &Value| json!([line["conversation_id"], line["fork_of"], line["erasure"]]);
     assert_eq!(
@@ -92,6 +94,8 @@ async fn lines_have_the_source_of_a_fork_and_the_number_of_an_erasure_and_then_n
             json!(["fork", "chat-1", null]),
             json!([null, null, redaction["erasure"]]),
             json!([null, null, erasure["erasure"]]),
+            json!([null, null, null]),
+            json!([null, null, null]),
             json!([null, null, null]),
         ]
     );

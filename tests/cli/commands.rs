@@ -296,7 +296,8 @@ fn an_import_does_not_go_on_in_another_conversation() {
     let described = |created_at: &str, version: u64| {
         json!({
             "id": "a", "status": "active", "version": version, "last_seq": version, "token_budget": 8_000,
-            "policy": {"strategy": "last_n"}, "created_at": created_at, "updated_at": created_at,
+            "trigger_ratio": 0.7, "policy": {"strategy": "last_n"},
+            "created_at": created_at, "updated_at": created_at,
         })
     };
     std::thread::spawn(move || {
@@ -549,4 +550,18 @@ fn put_merges_pairs_of_metadata_and_replaces_by_an_object() {
     let merged = json_of(&succeeds(&mut put("--metadata title=Rome --token-budget 800 --if-version 2")));
     assert_eq!(merged["metadata"], json!({"user": "ada", "title": "Rome"}));
     assert_eq!(json_of(&succeeds(&mut put(r#"--metadata {"n":1}"#)))["metadata"], json!({"n": 1}));
+}
+
+#[test]
+fn an_import_replaces_the_metadata_of_an_existing_conversation() {
+    let dir = test_dir();
+    let server = small_node(&dir).start().unwrap();
+    succeeds(&mut asking(&server, &["put", "a", "--metadata", "draft=yes"]));
+    let lines = [
+        json!({"conversation": {"id": "a", "metadata": {"title": "Rome"}}}),
+        json!({"role": "user", "content": "Hi"}),
+    ];
+    fed(asking(&server, &["import"]), format!("{}\n{}\n", lines[0], lines[1]));
+    let imported = json_of(&succeeds(&mut asking(&server, &["get", "a", "--json"])));
+    assert_eq!((&imported["metadata"], &imported["last_seq"]), (&json!({"title": "Rome"}), &json!(1)));
 }

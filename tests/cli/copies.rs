@@ -31,7 +31,7 @@ fn event(rng: &mut Rng) -> Value {
 }
 
 /// Sends random requests, some of which are rejected. Half way, it may go on in a fork.
-async fn chat(client: &Client, mut id: String, mut rng: Rng) {
+pub(crate) async fn chat(client: &Client, mut id: String, mut rng: Rng) {
     let system =
         json!({"event": {"role": "system", "content": "Be brief."}, "create": {"token_budget": 400}});
     client.post(&format!("/v1/conversations/{id}/events"), &system).await.expect(201);

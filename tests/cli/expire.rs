@@ -168,29 +168,6 @@ async fn a_conversation_that_stops_matching_loses_its_period() {
 }
 
 #[tokio::test]
-async fn a_run_does_not_make_an_upgrade_final() {
-    let dir = test_dir();
-    let node = small_node(&dir);
-    let previous = fastpaca::peer::PROTOCOLS.0;
-    node.clone()
-        .with_env("TEST_FASTPACA_PROTOCOLS", format!("{previous}-{previous}"))
-        .start()
-        .unwrap()
-        .stop();
-    let server = node.start().unwrap();
-    let client = Client::of(&server);
-    client.create("chat").await;
-    let keys_after_a_run = async || {
-        expire(&server, "--after 90d --except-metadata pinned=true");
-        rows(&client, "id").await[0]["retention"]["keys"].take()
-    };
-    assert_eq!(keys_after_a_run().await, json!([]));
-    succeeds(&mut asking(&server, &["cluster", "hold-upgrade"]));
-    succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
-    until("the period has its keys", async || keys_after_a_run().await == json!(["pinned"])).await;
-}
-
-#[tokio::test]
 async fn after_a_long_stop_overdue_conversations_get_a_week() {
     let dir = test_dir();
     let Some((clock, node)) = Clock::of(small_node(&dir), dir.path()) else { return };

@@ -509,19 +509,76 @@ fn a_redacted_message_does_not_pass_for_another_one() {
     assert_eq!(desk.texts("a"), ["", "other"]);
 }
 
-/// The commands that the documentation gives for files of other products produce a valid import.
+/// The commands that the documentation gives for files of other products.
+fn documented_ways() -> Vec<String> {
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/import.md")).unwrap();
+    let (_, ways) = page.split_once("## Other files\n").unwrap();
+    ways.split("\n\n")
+        .filter(|block| block.starts_with("    jq -") && !block.contains(" | fastpaca "))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn the_recipes_for_coding_agents_follow_the_branch_that_was_kept() {
+    if !has("jq") {
+        return;
+    }
+    // Each message has its name in `is`.
+    let line = |id: &str, parent: Option<&str>, reply: Option<&str>, content: Value| json!({"uuid": id, "parentUuid": parent, "message": {"is": id, "id": reply, "content": content}});
+    let call = |id| json!([{"type": "tool_use", "id": id}]);
+    let result = |id| json!([{"type": "tool_result", "tool_use_id": id}]);
+    let claude = [
+        line("first-try", None, None, json!("")),
+        line("ask", None, None, json!("")),
+        line("call-a", Some("ask"), Some("m1"), call("a")),
+        line("call-b", Some("call-a"), Some("m1"), call("b")),
+        line("result-b", Some("call-b"), None, result("b")),
+        line("result-a", Some("call-a"), None, result("a")),
+        line("done", Some("result-a"), Some("m2"), json!([])),
+        line("rewound", Some("done"), None, json!("")),
+        line("call-c", Some("rewound"), Some("m3"), call("c")),
+        line("result-c", Some("call-c"), None, result("c")),
+        line("instead", Some("done"), None, json!("")),
+        json!({"uuid": "compacted", "parentUuid": null, "logicalParentUuid": "instead"}),
+        line("summary", Some("compacted"), None, json!("")),
+        line("orphan", Some("lost"), Some("m4"), json!([])),
+    ];
+    let item = |role: &str, text: &str| json!({"type": "response_item", "payload": {"is": text, "role": role, "content": [{"text": text}]}});
+    let rollback = |turns: u8| json!({"type": "event_msg", "payload": {"type": "thread_rolled_back", "num_turns": turns}});
+    let codex = [
+        item("user", "<environment_context>"),
+        item("user", "first-try"),
+        rollback(9),
+        item("user", "ask"),
+        item("assistant", "done"),
+        item("user", "rewound"),
+        item("assistant", "too"),
+        item("user", "stopped"),
+        item("user", "<turn_aborted>"),
+        rollback(2),
+        item("user", "instead"),
+    ];
+    let sessions: [(&str, &[Value], &str); 2] = [
+        ("session.jsonl", &claude, "ask call-a call-b result-b result-a done instead summary orphan"),
+        ("rollout.jsonl", &codex, "<environment_context> ask done instead"),
+    ];
+    let dir = test_dir();
+    for (way, (name, lines, kept)) in documented_ways().iter().zip(sessions) {
+        fs::write(dir.path().join(name), String::from_iter(lines.iter().map(|line| format!("{line}\n"))))
+            .unwrap();
+        let converted = succeeds(Command::new("sh").args(["-c", way]).current_dir(dir.path()));
+        let names = converted.lines().skip(1).map(|line| json_of(line)["is"].as_str().unwrap().to_owned());
+        assert_eq!(Vec::from_iter(names).join(" "), kept);
+    }
+}
+
 #[test]
 fn the_documented_ways_into_an_import_work() {
     if !has("jq") {
         return;
     }
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/import.md")).unwrap();
-    let (_, ways) = page.split_once("## Other files\n").unwrap();
-    let ways: Vec<String> = ways
-        .split("\n\n")
-        .filter(|block| block.starts_with("    jq -") && !block.contains(" | fastpaca "))
-        .map(str::to_owned)
-        .collect();
+    let ways = documented_ways();
     let at = "2031-02-03T04:05:06.789Z";
     let said = |role: &str, text: &str| json!({"role": role, "content": [{"type": "text", "text": text}]});
     let [question, answer] = [said("user", "quince?"), said("assistant", "yes")];

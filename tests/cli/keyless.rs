@@ -11,9 +11,10 @@ use support::{small_node, test_dir, until};
 use crate::run::text;
 
 const PRIVATE: &str = "10.9.0.7";
-/// Public addresses that are reserved for documentation. The node has an address in the subnet of the second.
+/// Public addresses that are reserved for documentation.
+const OWN: &str = "198.51.100.1";
+const SAME_SUBNET: &str = "198.51.100.7";
 const STRANGER: &str = "192.0.2.7";
-const NEIGHBOUR: &str = "198.51.100.7";
 const LIST: &str = "/v1/conversations";
 
 /// The body of the response, followed by its status.
@@ -33,7 +34,7 @@ async fn a_node_without_a_key_serves_no_stranger_unless_it_trusts_the_network() 
         return skip("Run as root, to make network namespaces.");
     }
     let setup = format!(
-        "ip link set lo up && ip addr add {PRIVATE}/32 dev lo && ip addr add 198.51.100.1/24 dev lo && \
+        "ip link set lo up && ip addr add {PRIVATE}/32 dev lo && ip addr add {OWN}/24 dev lo && \
          ip route add local {STRANGER}/32 dev lo && exec \"$0\""
     );
     let dir = test_dir();
@@ -48,13 +49,16 @@ async fn a_node_without_a_key_serves_no_stranger_unless_it_trusts_the_network() 
         for (from, host, path) in [
             (STRANGER, "a.example", "/metrics"),
             (PRIVATE, "fastpaca.internal:4000", LIST),
-            (NEIGHBOUR, "198.51.100.1:4000", LIST),
+            (OWN, "198.51.100.1:4000", LIST),
         ] {
             assert!(get(&server, from, host, path).ends_with("200"), "{from} {host} {path}");
         }
-        for (from, host, path) in
-            [(STRANGER, "node", LIST), (STRANGER, "node", PEER_PATH), (PRIVATE, "a.example", LIST)]
-        {
+        for (from, host, path) in [
+            (STRANGER, "node", LIST),
+            (SAME_SUBNET, "node", LIST),
+            (STRANGER, "node", PEER_PATH),
+            (PRIVATE, "a.example", LIST),
+        ] {
             let response = get(&server, from, host, path);
             let names_remedies =
                 ["FASTPACA_API_KEY", "FASTPACA_TRUST_NETWORK"].iter().all(|it| response.contains(it));

@@ -12,6 +12,7 @@ mod disks;
 mod expire;
 mod files;
 mod health;
+mod interrupted;
 mod keyless;
 mod products;
 mod reply;

@@ -34,10 +34,13 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     let view = client.get("/v1/cluster").await.expect(200).json;
     assert_eq!(view["upgrade"], json!({"final_at": null, "waits_for": [], "held_by": ["only"]}));
     assert_eq!(view["nodes"][0]["protocol"][1], previous, "so nothing can require the new version");
-    // The last release cannot read the stop of a turn.
+    // The last release cannot read an append with `due`.
     client.create("chat").await;
-    let stop = async || client.post("/v1/conversations/chat/replies/current/stop", &json!({})).await;
-    assert!(stop().await.fails(503, "unavailable").contains("finish the upgrade"));
+    let append = async |body| client.post("/v1/conversations/chat/events", &body).await;
+    let due = json!({"event": {"role": "user", "content": "Hello"}, "due": true});
+    assert!(append(due.clone()).await.fails(503, "unavailable").contains("finish the upgrade"));
+    let staff = json!({"event": {"role": "assistant", "content": "Hello"}, "if_replying": "stop"});
+    assert_eq!(append(staff).await.expect(201).header("fastpaca-ignored"), "if_replying");
     let file = dir.path().join("chats.jsonl");
     std::fs::write(&file, r#"{"conversation": {"id": "imported"}}"#).unwrap();
     succeeds(asking(&server, &["import"]).arg(&file));
@@ -45,7 +48,7 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
 
     succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
     assert!(!status(&server).contains("The upgrade"));
-    stop().await.expect(200);
+    append(due).await.expect(201);
     assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
 }
 

@@ -127,3 +127,35 @@ async fn an_erasure_says_that_it_waits_for_the_clocks() {
     clocks.iter().for_each(|clock| clock.shift(0));
     erasure_becomes(&client, &number, |erasure| erasure["done_at"].is_string()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_keeps_the_hold_of_a_long_stop() {
+    const DAY: i64 = 86_400;
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let Some(mut cluster) = Cluster::start(Shape { clocks: true, ..Shape::of(1) }) else { return };
+    let shift = |cluster: &Cluster, day: i64| {
+        cluster.members.iter().flat_map(|member| &member.clock).for_each(|clock| clock.shift(day * DAY));
+    };
+    let held = create(&cluster.client(0), "held", 2 * DAY as u64).await;
+    cluster.kill(0);
+    let new = cluster.prepare_another();
+    shift(&cluster, 9);
+    cluster.set(new, "FASTPACA_CLUSTER_SEED", &cluster.addresses().all()[0].to_string());
+    cluster.start_all();
+    cluster.wait_ready();
+    cluster.drain(0).await;
+    cluster.wait_view("the move", |view| groups_of(view, "node-1") == Some(0) && !is_moving(view)).await;
+    let client = cluster.client(new);
+
+    // The new node has saved the hold, so it needs no other node after a restart.
+    cluster.kill(0);
+    cluster.kill(new);
+    cluster.spawn(new);
+    cluster.wait_listening(new);
+    let (brief, body) = ("/v1/conversations/brief", json!({"expires_in_seconds": 1}));
+    client.ask_until(Method::PUT, brief, Some(&body), |response| response.status != 503).await;
+    until("an expiry that is not held", async || client.get(brief).await.status == 404).await;
+    client.get_served(&held).await.expect(200);
+    shift(&cluster, 17);
+    until("the week ends", async || client.get(&held).await.status == 404).await;
+}

@@ -8,7 +8,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, Response, text_of};
 use support::cluster::{Cluster, Shape};
-use support::word;
+use support::messages::{calling, user};
+use support::{until, word};
 
 /// One more than a group has replicas.
 const NODES: usize = 4;
@@ -137,4 +138,53 @@ async fn a_group_has_256_open_replies() {
     }
     ask(client, Method::POST, &format!("{}/stop", open[0].0), Value::Null).await.expect(200);
     ask(client, Method::PUT, rejected[0].0, begin).await.expect(201);
+}
+
+/// The lease's leader dies, and the others purge their logs, so the turns reach that node in a snapshot. With
+/// four nodes, each listing also needs another node.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_outlasts_its_leader_and_all_nodes() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = Cluster::prepare(Shape::of(NODES), 0).expect("loopback needs nothing special");
+    (0..NODES).for_each(|node| cluster.set(node, "FASTPACA_ERASE_WITHIN_MS", "1000"));
+    cluster.start_all();
+    cluster.wait_ready();
+    let group = group_of("lost");
+    let away = cluster.leader_of(group).await.expect("the group has a leader");
+    let client = cluster.client((away + 1) % NODES);
+    let ids = Vec::from_iter((0..).map(|n| format!("c{n}")).filter(|id| group_of(id) == group).take(3));
+    let [asked, working, erased] = &ids[..] else { unreachable!() };
+    client.create("kept").await;
+    let asks = json!({"create": {}, "event": user("Hello"), "due": true, "idempotency_key": "m1"});
+    ask(&client, Method::POST, &format!("{asked}/events"), asks).await;
+    let run_tool = async |id: &str, tool_seconds: u32| {
+        let begin = json!({"format": "openai-chat", "create": {}, "event": user("Hello"),
+                           "take_over": true, "attempts": 2, "tool_seconds": tool_seconds});
+        let begun = ask(&client, Method::PUT, &format!("{id}/replies/r"), begin).await;
+        let end = format!("{id}/replies/r/end?writer={}", begun.json["writer"].as_str().unwrap());
+        ask(&client, Method::POST, &end, json!({"events": [calling("c", "refund")]})).await.expect(200);
+    };
+    run_tool("lost", 5).await;
+
+    cluster.kill(away);
+    run_tool(working, 3_600).await;
+    ask(&client, Method::PUT, erased, json!({})).await;
+    let number = erase(&client, &format!("/v1/conversations/{erased}?erase=true")).await;
+    erasure_becomes(&client, &number, |it| it["waits_for"].as_array().is_some_and(|nodes| nodes.len() == 1))
+        .await;
+    (0..NODES).filter(|node| *node != away).for_each(|node| cluster.kill(node));
+    cluster.start_all();
+    cluster.wait_ready();
+
+    for node in 0..NODES {
+        let client = cluster.client(node);
+        let rows = async || {
+            let page = client.get_served("/v1/conversations?queue=due&order=oldest").await.expect(200).json;
+            let rows = page["conversations"].as_array().unwrap().iter();
+            Vec::from_iter(rows.map(|row| json!([row["id"], row["losses"]])))
+        };
+        until("the lease expires", async || rows().await.len() > 1).await;
+        assert_eq!(rows().await, [json!([asked, null]), json!(["lost", 1])]);
+    }
+    assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
 }

@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 
 const NODES: usize = 3;
 /// The commit of the last release.
-const LAST_RELEASE: &str = "6e3f4404";
+const LAST_RELEASE: &str = "3d3df420";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_speak_the_newest_version_that_both_ends_know() {
@@ -112,9 +112,13 @@ async fn preconditions_hold_at_every_stage_of_an_upgrade_and_do_not_make_it_fina
     cluster.wait_ready();
     let client = cluster.client(fourth);
     check_preconditions(&client).await;
-    client.create("stopped").await;
-    let stop = client.post("/v1/conversations/stopped/replies/current/stop", &json!({})).await;
-    assert!(stop.fails(503, "unavailable").contains("node-1"), "{}", stop.text);
+    client.create("due").await;
+    let events = "/v1/conversations/due/events";
+    let due = json!({"event": message("Hello"), "due": true, "idempotency_key": "due"});
+    let oldest = "/v1/conversations?queue=due&order=oldest";
+    for early in [client.post(events, &due).await, client.get(oldest).await] {
+        assert!(early.fails(503, "unavailable").contains("node-1"), "{}", early.text);
+    }
 
     cluster.terminate(0);
     speak(&mut cluster, 0, PROTOCOLS);
@@ -124,52 +128,11 @@ async fn preconditions_hold_at_every_stage_of_an_upgrade_and_do_not_make_it_fina
     check_preconditions(&client).await;
     assert!(!cluster.view().await.unwrap()["upgrade"].is_null(), "the upgrade is not final");
 
-    let stop = "/v1/conversations/stopped/replies/current/stop";
-    client.ask_until(Method::POST, stop, None, |response| response.status == 200).await;
+    client.ask_until(Method::POST, events, Some(&due), Response::is_success).await;
     cluster.wait_view("final", |view| view["upgrade"].is_null()).await;
+    assert_eq!(client.get_served(oldest).await.json["conversations"][0]["id"], "due");
     check_preconditions(&client).await;
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn steps_of_gemini_wait_for_all_nodes_and_make_the_upgrade_final() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = prepared();
-    speak(&mut cluster, 0, (PROTOCOLS.0, PROTOCOLS.0));
-    cluster.start_all();
-    cluster.wait_ready();
-    let client = cluster.client(1);
-    client.create("chat").await;
-    let path = |rest: &str| format!("/v1/conversations/chat/{rest}");
-    client.post(&path("events"), &json!({"event": message("Hi")})).await.expect(201);
-    let format = "gemini-interactions";
-    let step = json!({"type": "user_input", "content": [{"type": "text", "text": "Tides?"}]});
-    let append = json!({"event": step, "idempotency_key": "step"});
-    for (method, rest, body) in [
-        (Method::POST, "events", &append),
-        (Method::POST, "events", &json!({"event": step, "if_replying": "queue"})),
-        (
-            Method::POST,
-            "events",
-            &json!({"event": {"role": "system", "content": [{"type": "novel"}]}, "format": format}),
-        ),
-        (Method::PUT, "replies/r", &json!({"format": format})),
-    ] {
-        let names_node = |it: &Response| it.status != 503 || it.text.contains("node-1 speaks");
-        client.ask_until(method, &path(rest), Some(body), names_node).await.fails(503, "unavailable");
-    }
-    // A request is made by the node that is asked for it.
-    let window = client.get(&path(&format!("window?format={format}"))).await.expect(200).json;
-    assert_eq!(window["request"]["input"][0]["type"], "user_input");
-
-    cluster.terminate(0);
-    speak(&mut cluster, 0, PROTOCOLS);
-    cluster.spawn(0);
-    cluster.wait_ready();
-    cluster.wait_view("upgraded", |view| protocol_of(view, "node-1") == Some(PROTOCOLS)).await;
-    assert!(!cluster.view().await.unwrap()["upgrade"].is_null(), "the upgrade is not final");
-    client.ask_until(Method::POST, &path("events"), Some(&append), |response| response.status < 300).await;
-    cluster.wait_view("final", |view| view["upgrade"].is_null()).await;
 }
 
 async fn check_preconditions(client: &Client) {

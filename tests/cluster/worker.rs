@@ -4,6 +4,7 @@
 
 mod agent;
 mod editor;
+mod quotes;
 
 use crate::history::{History, Operation, Outcome, Request, Time};
 use reqwest::Method;
@@ -118,6 +119,8 @@ pub(crate) struct Worker {
     /// When a node last got a request to fork the conversation of this client, and did not carry it out.
     fork_failed: Option<Instant>,
     edited: Option<editor::Edited>,
+    /// The paths of the logs in which a recalled message was redacted.
+    redacted: Vec<String>,
 }
 
 /// An acknowledged append, with the position in its response.
@@ -148,6 +151,7 @@ impl Worker {
             clients: HashMap::new(),
             fork_failed: None,
             edited: None,
+            redacted: Vec::new(),
         }
     }
 
@@ -160,7 +164,9 @@ impl Worker {
                 0..1 => self.checkpoint(conversation).await,
                 1..2 => self.retain(conversation).await,
                 2..3 => _ = self.run_agent().await,
-                3..39 => self.append(conversation, 1).await,
+                3..4 => _ = self.claim_turn().await,
+                4..5 => _ = self.redact_recalled().await,
+                5..39 => self.append(conversation, 1).await,
                 39..42 => _ = self.edit().await,
                 42..43 => self.overflow(conversation).await,
                 43..52 => {
@@ -185,6 +191,9 @@ impl Worker {
                 95..97 => drop(self.read(conversation, Request::ReadLocal { min_version: None }).await),
                 _ => self.append_again().await,
             }
+        }
+        for log in std::mem::take(&mut self.redacted) {
+            self.check_redacted(&log).await;
         }
     }
 

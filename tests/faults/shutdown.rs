@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use support::client::Client;
 use support::ledger::Ledger;
 use support::stream::{Next, Stream};
@@ -41,6 +42,29 @@ async fn requests_are_finished_and_the_exit_code_is_zero() {
 
     let process = node.start().unwrap();
     ledger.check(&Client::of(&process)).await;
+}
+
+/// A supervisor restarts a node that has failed, but takes a death by `SIGHUP` for a clean end.
+#[test]
+fn a_node_logs_the_signal_that_ends_it_and_fails_unless_it_was_asked_to_stop() {
+    let dir = test_dir();
+    for (signal, name, code) in
+        [(Signal::USR1, "SIGUSR1", 1), (Signal::HUP, "SIGHUP", 1), (Signal::TERM, "SIGTERM", 0)]
+    {
+        // The tests may run under `nohup`.
+        let under = ["env", "--default-signal=HUP"].map(str::to_owned);
+        let mut process =
+            small_node(&dir).spawn_under(if cfg!(target_os = "linux") { &under } else { &[] }).unwrap();
+        process.wait_ready(MARGIN).unwrap();
+        process.signal(signal);
+        assert_eq!(process.wait_exit(MARGIN).unwrap().code(), Some(code), "{name}");
+        let lines = process.log_records();
+        assert!(
+            lines.iter().any(|line| line["event"] == "shutdown_started" && line["reason"] == name),
+            "{lines:?}"
+        );
+        assert_eq!(lines.last().unwrap()["event"], "shutdown_finished");
+    }
 }
 
 /// The shutdown waits for an unfinished request. The second signal does not.

@@ -1,5 +1,5 @@
-//! Conversations with replies, replaced messages, copies, redactions, edits, queues and checkpoints, for
-//! `keep.rs`.
+//! Conversations with replies, replaced messages, copies, redactions, edits, queues, checkpoints and lost
+//! workers, for `keep.rs`.
 //!
 //! Some of these requests collide, and a version may reject them or get them wrong. Either way, later
 //! versions must apply its log to the same result. So only a failure of the server fails here.
@@ -7,7 +7,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Client;
-use support::messages::ui;
+use support::messages::{calling, recalling_reply, ui};
 
 /// The ID of the message that the chats save, continue and redact.
 pub(crate) const MESSAGE: &str = "m";
@@ -91,9 +91,15 @@ impl Chat<'_> {
     }
 
     async fn call_tool(&self) {
-        let function = json!({"name": "stock", "arguments": "{}"});
-        let calls = json!([{"id": "c", "type": "function", "function": function}]);
-        self.post("events", json!({"event": {"role": "assistant", "tool_calls": calls}})).await;
+        self.post("events", json!({"event": calling("c", "stock")})).await;
+    }
+
+    /// Ends a reply with a tool call, which starts a lease.
+    async fn run_tool(&self, tool_seconds: u32) {
+        let begin = json!({"format": "openai-chat", "attempts": 2, "tool_seconds": tool_seconds});
+        let begun = self.send(Method::PUT, "replies/r", begin).await;
+        let end = format!("replies/r/end?writer={}", begun["writer"].as_str().unwrap());
+        assert_eq!(self.post(&end, json!({"events": [calling("c", "stock")]})).await["status"], "completed");
     }
 
     /// Removes and adds entries of the checkpoints, at their current cursor.
@@ -240,6 +246,42 @@ pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
     ]);
     let appended = chat.post("events", json!({"format": "gemini-interactions", "events": steps})).await;
     assert_eq!(appended["last_seq"], 5, "{appended}");
+
+    let chat = new("quote-redacted").await;
+    let recalled = client.get(&format!("/v1/conversations/{}/recall?seq=1", chat.id)).await.expect(200).json;
+    let mut reply = recalling_reply(&recalled["text"]);
+    reply["id"] = json!(MESSAGE);
+    chat.post("events", json!({"format": "ai-sdk", "event": reply})).await;
+    let redacted = chat.send(Method::DELETE, "events/1", plain()).await;
+    assert_eq!(redacted["redacted_results"], json!([2]), "{redacted}");
+
+    let chat = new("summary-lifted").await;
+    chat.say("assistant", "answer").await;
+    chat.say("user", "a later turn").await;
+    chat.post("compact", json!({"from_seq": 2, "to_seq": 2, "summary": "An answer."})).await;
+    chat.post("compact", json!({"from_seq": 1, "to_seq": 1, "replacement": []})).await;
+
+    let chat = new("stopped-by-an-answer").await;
+    chat.stream("r", "answer", Value::Null).await;
+    let answer = json!({"role": "assistant", "content": "A human's answer"});
+    assert_eq!(chat.post("events", json!({"event": answer, "if_replying": "stop"})).await["seq"], 3);
+
+    // These lose their workers at the same time.
+    let silent = new("turn-abandoned").await;
+    silent.send(Method::PUT, "replies/r", json!({"format": "json", "attempts": 2, "idle_seconds": 5})).await;
+    let failed = new("turn-failed").await;
+    failed.send(Method::PUT, "replies/r", json!({"format": "json", "attempts": 1, "idle_seconds": 5})).await;
+    let expired = new("turn-lease-expired").await;
+    expired.run_tool(5).await;
+    for (chat, state) in [(silent, "due"), (failed, "failed"), (expired, "due")] {
+        let path = format!("/v1/conversations/{}/queue", chat.id);
+        support::until("the worker is lost", async || client.get(&path).await.json["queue"] == state).await;
+    }
+
+    new("turn-leased").await.run_tool(3_600).await;
+
+    let chat = new("turn-due").await;
+    chat.post("events", json!({"event": {"role": "user", "content": "Hello?"}, "due": true})).await;
 
     // The rest collide.
     let chat = new("edit-after-a-redacted-save").await;

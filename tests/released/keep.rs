@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, Response, message};
-use support::messages::tool_result;
+use support::messages::{calling, tool_result};
 use support::process::{self, Node, Process, program};
 use support::rich::fill;
 
@@ -49,9 +49,7 @@ fn policies() -> [Value; 9] {
 
 /// Creates conversations with rewinds, redactions and forks, and erases one. Returns the ids of the others.
 async fn branch(client: &Client) -> Vec<String> {
-    let function = json!({"name": "stock", "arguments": "{}"});
-    let call =
-        json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
+    let call = calling("c", "stock");
     let result = tool_result("c", "41");
     let events = |events: &[&Value]| ("events", json!({"create": {}, "events": events}));
     let rewind = |to_seq: i64| ("rewind", json!({"to_seq": to_seq}));

@@ -28,6 +28,7 @@ use support::process::{Node, Process, program};
 const VERSIONS: &[&str] = &[
     "dfc9853", "36387b45", "92a75b47", "34919eec", "ceda333e", "46cd3286", "15d0ac49", "bca511c8",
     "7e4addac", "83b2dbbf", "e6496f85", "4159311e", "4d2435fc", "d7f50305", "0d48c307", "b20c622a",
+    "0f16fa80",
 ];
 /// Release 0.3.0. From it on, the data of every version has sealed files.
 const FIRST_THAT_SEALS: &str = "7e4addac";
@@ -86,11 +87,12 @@ fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
 }
 
 /// Removes what a backup does not keep: a retention period, that a reply is due to messages that have joined
-/// from the queue, and the cursor of checkpoints, which is opaque.
+/// from the queue, a turn's losses and failure, and the cursor of checkpoints, which is opaque.
 fn remove_unrestored(response: &mut Value) {
     let Some(fields) = response.as_object_mut() else { return };
     fields.remove("retention");
-    if fields.get("queue").is_some_and(|queue| queue == "due") {
+    fields.remove("losses");
+    if fields.get("queue").is_some_and(|queue| queue == "due" || queue == "failed") {
         fields.remove("queue");
     }
     if fields.contains_key("entries") {

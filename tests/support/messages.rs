@@ -29,6 +29,14 @@ pub fn ui(id: &str, role: &str, text: &str) -> Value {
     json!({"id": id, "role": role, "parts": [{"type": "text", "text": text}]})
 }
 
+/// A reply of the AI SDK that has a result of the recall tool, and then says "Sunny".
+pub fn recalling_reply(result: &Value) -> Value {
+    let call = json!({"type": "tool-recall_conversation", "toolCallId": "recall", "state": "output-available",
+                      "input": {}, "output": result});
+    let step = json!({"type": "step-start"});
+    json!({"role": "assistant", "parts": [step, call, step, {"type": "text", "text": "Sunny"}]})
+}
+
 /// A call of the recall tool and its result, in the format `openai-chat`.
 pub fn recall_round(result: &Value) -> [Value; 2] {
     let function = json!({"name": "recall_conversation", "arguments": "{}"});

@@ -64,6 +64,7 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::ReplicasDiffer => after.get("fastpaca_differing_conversations"),
         Signal::ReplicasNotCompared => after.get("fastpaca_uncompared_groups"),
         Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
+        Signal::TurnsWaiting => after.get("fastpaca_oldest_due_seconds"),
         Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
         Signal::ClockWrong => after.get("fastpaca_clock_wrong"),
         Signal::Errors => errors(node),

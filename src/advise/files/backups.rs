@@ -82,7 +82,7 @@ Environment=TMPDIR=/var/cache/fastpaca-backups
 DynamicUser=yes
 CacheDirectory=fastpaca-backups
 CacheDirectoryMode=0700
-Restart=on-failure
+Restart=always
 RestartSec=10
 MemoryMax={MEMORY_MIB}M
 {HARDENING}

@@ -72,7 +72,7 @@ pub(super) fn unit(plan: &Plan, site: &Site) -> String {
          [Service]\nType=exec\nExecStart={binary} serve\n\
          EnvironmentFile={ENVIRONMENT_FILE}\nEnvironment=FASTPACA_DATA_DIR=/var/lib/fastpaca\n\
          DynamicUser=yes\nStateDirectory=fastpaca\nStateDirectoryMode=0700\n\
-         Restart=on-failure\nRestartSec=1\n\
+         Restart=always\nRestartSec=1\n\
          # Longer than FASTPACA_SHUTDOWN_TIMEOUT_MS (25 s), so that a stop hands over and checkpoints.\n\
          TimeoutStopSec=30\n\
          LimitNOFILE={files}\nMemoryMax={memory_max}M\n\

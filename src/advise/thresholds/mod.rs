@@ -36,6 +36,7 @@ pub enum Signal {
     ReplicasDiffer,
     ReplicasNotCompared,
     ErasureLate,
+    TurnsWaiting,
     GroupsHalted,
     ClockWrong,
     NodeDemoted,

@@ -356,6 +356,18 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::TurnsWaiting,
+        id: "turns_waiting",
+        title: "seconds that a due conversation has waited for a worker",
+        unit: Unit::Count,
+        expr: Some("fastpaca_oldest_due_seconds"),
+        soon: Some(300.0),
+        minutes: 0,
+        action: "`GET /v1/conversations?queue=due&order=oldest` lists them: start or add the workers that reply to them",
+        source: "a user waits for the reply, and nothing fails while no worker claims it",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::GroupsHalted,
         id: "groups_halted",
         title: "Raft groups that could not apply a committed log entry",

@@ -149,7 +149,7 @@ impl App {
         // Only web pages send `Origin`, nodes do not.
         let admitted = match request.headers().get(header::ORIGIN) {
             Some(origin) => Err(ApiError::ForeignOrigin(String::from_utf8_lossy(origin.as_bytes()).into())),
-            None => self.0.admission.neighbours.admit_node(peer.ip()),
+            None => self.0.admission.neighbours.admit_node(peer.ip(), request.headers()),
         };
         let accepted = admitted.and_then(|()| self.0.peer_upgrades.respond(request, peer, connection));
         let mut response = accepted.unwrap_or_else(IntoResponse::into_response);

@@ -4,20 +4,21 @@
 // faster than anybody can read it.
 
 import { addressOf, keepAddress } from "./address.js";
-import { conversationPath, getLocal, getText, orMissing } from "./client.js";
+import { conversationPath, getListed, getLocal, getText, orMissing } from "./client.js";
 import { stayCurrent } from "./current.js";
-import { field, h, problem } from "./dom.js";
-import { count, plural, time } from "./format.js";
+import { field, h, problem, say } from "./dom.js";
+import { count, plural, shortened, time } from "./format.js";
 import { chips } from "./message.js";
 import { gist } from "./parts.js";
 
 const PAGE = 50;
 const TITLE_CHARS_MAX = 200;
+const PREVIEW_CHARS_MAX = 300;
 const PREVIEW_READS_MAX = 5;
 /** Time between two checks of the rows in view. */
 const LOOK_MS = 2_000;
-/** Most pages that are read to return to a row. */
-const PAGES_MAX = 20;
+/** Most pages that are read in one go. With a filter, a page covers at most 2,000 conversations, and may be empty. */
+const PAGES_MAX = 50;
 
 /** `params` has the values of the filters, and the number of the `row` to scroll to. */
 export function showBrowser(root, signal, params) {
@@ -81,6 +82,8 @@ export function showBrowser(root, signal, params) {
   let asked;
   let cursor;
   let isTrimmed;
+  let isDamaged;
+  let isLoading;
   /** Repeats a read that has failed, but may succeed later. */
   let retry;
   /** For each row: its conversation, and whether its preview is loaded. */
@@ -102,7 +105,8 @@ export function showBrowser(root, signal, params) {
     const { id, hit, updated_at } = conversation;
     const onclick = () => keep([...rows.children].indexOf(row));
     const link = row.firstChild ?? row.appendChild(h("a", { dir: "auto", onclick }));
-    Object.assign(link, { href: addressOf({ id, seq: hit?.seq }), textContent: titleOf(conversation) });
+    const href = addressOf({ id, seq: hit?.seq, params: { q: hit?.seq ? asked.q : null } });
+    Object.assign(link, { href, textContent: titleOf(conversation) });
     // The link stays, since it may have the focus.
     while (link.nextSibling) link.nextSibling.remove();
     row.append(
@@ -124,12 +128,16 @@ export function showBrowser(root, signal, params) {
   /** Draws a row again if its conversation has changed, and removes it if that is erased or no longer matches. */
   async function check(row) {
     const { id, version, created_at } = states.get(row).conversation;
-    const now = await getLocal(conversationPath(id), signal).catch(orMissing);
+    const now = await getListed(id, signal);
     if (now === null) return drop(row);
-    if (now.version === version && now.created_at === created_at) return preview(row);
-    // Only a listing has the hit. An ID comes first among those that begin with it.
-    const [listed] = (await readPage({ ...asked, prefix: id }, { order: "id", limit: 1 }, signal)).conversations;
-    return listed?.id === id ? preview(fill(row, listed)) : drop(row);
+    if (now.version === version && now.created_at === created_at) {
+      // A reply begins, and a turn fails, without a new version.
+      const [old, fresh] = [row.querySelector(".about"), about(now)];
+      if (!fresh.isEqualNode(old)) old.replaceWith(fresh);
+      return preview(row);
+    }
+    const matching = await getListed(id, signal, filtersOf(asked));
+    return matching ? preview(fill(row, matching)) : drop(row);
   }
   function drop(row) {
     observer.unobserve(row);
@@ -140,41 +148,49 @@ export function showBrowser(root, signal, params) {
   function tally() {
     const shown = rows.children.length;
     const all = shown === 0 ? "No conversations found." : plural(shown, "conversation");
-    said.textContent = cursor === null ? all : `${count(shown)} so far`;
+    const some = shown === 0 ? "None found so far. Press More to search on." : `${count(shown)} so far`;
+    more.hidden = cursor === null;
+    more.disabled = isLoading;
+    if (isLoading) return say(said, "Searching…");
+    said.textContent = cursor === null ? all : some;
     if (isTrimmed) said.append(" (archived messages were not searched)");
+    if (isDamaged) said.append(" (damaged messages were not searched)");
     if (shown === 0 && asked.q) said.append(" Summaries and rewound messages are not searched.");
   }
 
-  /** Reads one more page, or as many as it takes to scroll to the row with the number `row`. */
+  /** Reads pages until there are `PAGE` more rows, or enough to scroll to the row with the number `row`. */
   async function load(row = 0) {
     const mine = asked;
+    const wanted = Math.max(rows.children.length + PAGE, row + 1);
     retry = null;
-    more.disabled = true;
+    isLoading = true;
+    tally();
     try {
-      for (let pages = 0; pages < (row > 0 ? PAGES_MAX : 1); pages++) {
-        const page = await readPage(asked, { order: "updated", limit: PAGE, cursor }, signal);
+      for (let pages = 0; pages < PAGES_MAX; pages++) {
+        const query = { ...filtersOf(asked), order: "updated", limit: PAGE, cursor };
+        const page = await getLocal("v1/conversations", signal, query);
         if (mine !== asked) return;
         cursor = page.next_cursor;
         isTrimmed ||= page.trimmed;
+        isDamaged ||= page.damaged;
         rows.append(...page.conversations.map((conversation) => fill(h("li"), conversation)));
-        if (cursor === null || rows.children.length > row) break;
+        if (cursor === null || rows.children.length >= wanted) break;
       }
       if (row > 0) rows.children[row]?.scrollIntoView({ block: "center" });
-      more.hidden = cursor === null;
+      isLoading = false;
       tally();
     } catch (error) {
       if (mine !== asked) return;
+      isLoading = more.disabled = false;
       if (error.mayPass) retry = () => load(row);
       said.replaceChildren(problem(error), h("a", { href: "#/cluster" }, "Check the cluster"));
-    } finally {
-      more.disabled = false;
     }
   }
   function list(row) {
     asked = Object.fromEntries(filters.filter(({ value }) => value !== "").map(({ name, value }) => [name, value]));
     keep(row);
     cursor = null;
-    isTrimmed = false;
+    isTrimmed = isDamaged = false;
     observer.disconnect();
     inView.clear();
     rows.replaceChildren();
@@ -197,11 +213,10 @@ export function showBrowser(root, signal, params) {
   rows.before(stayCurrent(signal, LOOK_MS, look));
 }
 
-/** A page of the listing. An operator also looks for what tools have said, so a search covers that too. */
-function readPage({ q, prefix, status, metadata = "" }, paging, signal) {
+/** The listing's parameters for the form's values. An operator also looks for what tools have said. */
+function filtersOf({ q, prefix, status, metadata = "" }) {
   const [, key, value] = metadata.match(/^([^=]+)=(.+)$/) ?? [];
-  const filters = { q, q_in: q && "all", prefix, status, ...(key && { [`metadata.${key}`]: value }) };
-  return getLocal("v1/conversations", signal, { ...filters, ...paging });
+  return { q, q_in: q && "all", prefix, status, ...(key && { [`metadata.${key}`]: value }) };
 }
 
 /** The text that a search has found, with its matches marked. Their offsets count code points. */
@@ -227,7 +242,7 @@ async function lastMessage({ id, version }, signal) {
     const page = await getLocal(conversationPath(id, "/events"), signal, newest).catch(orMissing);
     const event = page?.events[0];
     if (!event) break;
-    const line = gist(event);
+    const line = shortened(gist(event), PREVIEW_CHARS_MAX);
     if (line !== "") return [h("b", {}, `${event.role}: `), h("bdi", {}, line)];
     newest.cursor = event.seq;
   }
@@ -236,12 +251,12 @@ async function lastMessage({ id, version }, signal) {
 
 /** The `title` in a conversation's metadata, or else its ID. */
 export function titleOf({ id, metadata: { title } }) {
-  return typeof title === "string" && title.trim() !== "" ? title.slice(0, TITLE_CHARS_MAX) : id;
+  return typeof title === "string" && title.trim() !== "" ? shortened(title, TITLE_CHARS_MAX) : id;
 }
 
 /** One line with what the title does not say: ID, size, status and metadata. */
 export function about(conversation) {
-  const { id, metadata, last_seq, status, replying, queue } = conversation;
+  const { id, metadata, last_seq, status, replying, queue, losses } = conversation;
   const hasTitle = titleOf(conversation) !== id;
   const entries = Object.entries(metadata).filter(([key]) => key !== "title" || !hasTitle);
   return h(
@@ -251,7 +266,10 @@ export function about(conversation) {
     h("span", { title: "All events of the log, also those that were rewound" }, plural(last_seq, "event")),
     status !== "active" && h("span", { class: "chip", "data-level": "warn" }, "deleted"),
     replying && h("span", { class: "chip", "data-level": "ok" }, "replying"),
-    queue && h("span", { class: "chip" }, queue === "due" ? "reply due" : "messages queued"),
+    queue === "failed" && h("span", { class: "chip", "data-level": "bad" }, "turn failed"),
+    queue === "due" && h("span", { class: "chip", "data-level": "info" }, "reply due"),
+    queue?.startsWith("awaits") && h("span", { class: "chip", "data-level": "info" }, "messages queued"),
+    losses && h("span", { class: "chip", "data-level": "warn" }, `${plural(losses, "worker")} lost`),
     chips(entries),
   );
 }

@@ -2,11 +2,11 @@
 
 import { MARKS, chart, figures } from "./chart.js";
 import { h, problem } from "./dom.js";
-import { count, dateOf, range, seconds } from "./format.js";
+import { count, dateOf, elapsed, range } from "./format.js";
 import { searchForm } from "./search.js";
 import { fates, overview, sizes } from "./sent.js";
 import { stepsOf } from "./steps.js";
-import { STEPS } from "./window.js";
+import { STEPS, redactedAmong } from "./window.js";
 
 /** Each call in the chart takes one request, or two if it has several steps. */
 const CALLS_MAX = 60;
@@ -48,6 +48,8 @@ export function callsView({ root, id, place, read, latest }) {
     const steps = stepsOf(reply);
     const isLast = Boolean(steps.hasLast) && !wantsFirst;
     const sent = await readSent((params) => read(`/events/${at}/sent`, { ...params, step: isLast ? "last" : null }));
+    const skipped = sent.ranges.filter(isSkipped);
+    for (const each of await redactedAmong(skipped, read)) each.reasons = ["redacted"];
     if (chosen !== choice) return;
     const searched = search.show({ sent, reply, isLast });
     // Drawing the same again would fold what the reader has unfolded.
@@ -121,6 +123,10 @@ export function callsView({ root, id, place, read, latest }) {
       if (error.mayPass) throw error;
     }
   };
+}
+
+function isSkipped({ reasons }) {
+  return reasons.includes("message_skipped");
 }
 
 async function readSent(read) {
@@ -208,7 +214,8 @@ function changesSince(previous, call) {
     return overlaps.length > 0 && `#${range(overlaps[0][0], overlaps.at(-1)[1])}`;
   };
   const isRewound = ({ reasons }) => reasons.includes("taken_back");
-  const cut = seqsThat((now) => now.state === "left_out" && !isRewound(now));
+  const cut = seqsThat((now) => now.state === "left_out" && !isRewound(now) && !isSkipped(now));
+  const emptied = seqsThat(isSkipped);
   const newlyReduced = (matches) =>
     seqsThat(
       (now, then) =>
@@ -226,13 +233,14 @@ function changesSince(previous, call) {
     summaries(call) !== summaries(previous) && ["summary", `The summaries changed, to ${summaries(call) || "none"}.`],
     cut && ["cut", `A cut left out messages within ${cut}.`],
     reduced && [call.fallback ? "fallback" : "cut", `Messages within ${reduced} lost some of their content.`],
+    emptied && [null, `Messages within ${emptied} had nothing left for a model, as after a redaction.`],
     skipped && [null, `Some parts within ${skipped} were left out, such as earlier reasoning.`],
     call.fallback !== previous.fallback && [
       "fallback",
       call.fallback ? `After a rejection, the request was sent ${STEPS[call.fallback]}.` : "The fallback ended.",
     ],
     rewound && [null, `Messages within ${rewound} were rewound, edited or removed.`],
-    pause > CACHE_SECONDS && [null, `${seconds(pause)} passed, so the provider's cache may have expired.`],
+    pause > CACHE_SECONDS && [null, `${elapsed(pause)} passed, so the provider's cache may have expired.`],
   ];
   return changes.filter(Boolean);
 }

@@ -32,6 +32,7 @@ export function chart(caption, bars, choose) {
   const most = Math.max(0, ...bars.map(inputOf));
   if (most === 0) return null;
   const top = roundedUp(most);
+  const highest = bars.some(({ billed }) => billed === most) ? count(most) : `≈${count(most)}`;
   const drawn = bars.map((bar, at) => {
     const common = { class: "call", title: bar.label, "aria-label": bar.label };
     const content = [
@@ -79,7 +80,7 @@ export function chart(caption, bars, choose) {
   const element = h(
     "figure",
     {},
-    h("figcaption", {}, caption, ` The highest known is ${count(most)} tokens.`),
+    h("figcaption", {}, caption, ` The highest known is ${highest} tokens.`),
     h("div", { class: "chart" }, labels("axis", [top, top / 2, 0].map(count)), plot),
     h(
       "ul",

@@ -43,6 +43,14 @@ export function getLocal(path, signal, params = {}) {
   return getJson(path, signal, { ...params, consistency: "local" });
 }
 
+/** A conversation's row in the listing, or `null`. Only the row has its retention period and the state of its turn. */
+export async function getListed(id, signal, filters = {}) {
+  // An ID comes first among those that begin with it.
+  const query = { ...filters, prefix: id, order: "id", limit: 1 };
+  const [row] = (await getLocal("v1/conversations", signal, query)).conversations;
+  return row?.id === id ? row : null;
+}
+
 /** Turns a `404` into `null`, in a `catch`. */
 export function orMissing(error) {
   if (error.status !== 404) throw error;

@@ -3,7 +3,7 @@
 import { getJson, getText } from "./client.js";
 import { stayCurrent } from "./current.js";
 import { h, say } from "./dom.js";
-import { count, plural, seconds, short, time } from "./format.js";
+import { count, elapsed, plural, short, time } from "./format.js";
 import { colour, groupMap } from "./map.js";
 import { History, parse } from "./metrics.js";
 import { rates } from "./rates.js";
@@ -92,7 +92,7 @@ function findings(cluster, history, unready) {
     note("bad", `The disk of ${cluster.answered_by} is full: it rejects appends.`);
   for (const node of cluster.nodes) {
     if (node.link === "down") {
-      const since = node.link_seconds === null ? "" : ` for ${seconds(node.link_seconds)}`;
+      const since = node.link_seconds === null ? "" : ` for ${elapsed(node.link_seconds)}`;
       note("bad", `${node.name} is unreachable${since}${node.link_error ? `: ${node.link_error}` : "."}`);
     }
     if (node.state !== "active") note("warn", `${node.name} is ${node.state}.`);
@@ -140,8 +140,8 @@ function row(node, cluster) {
   const link = here
     ? "this node"
     : node.link === "up"
-      ? `up ${seconds(node.link_seconds)}`
-      : `down ${seconds(node.link_seconds)}`;
+      ? `up ${elapsed(node.link_seconds)}`
+      : `down ${elapsed(node.link_seconds)}`;
   const state = node.demotion && node.state === "active" ? "demoted" : node.state;
   const cells = [
     [h("span", { class: "cell", "data-colour": String(colour(names, node.name)) }), ` ${node.name}`],

@@ -3,11 +3,11 @@
 import { keepAddress } from "./address.js";
 import { about, titleOf } from "./browser.js";
 import { callsView } from "./calls.js";
-import { conversationPath, currentHistory, getLocal, orMissing } from "./client.js";
+import { conversationPath, currentHistory, getListed, getLocal, orMissing } from "./client.js";
 import { stayCurrent } from "./current.js";
 import { h, problem } from "./dom.js";
 import { eraseForm } from "./erase.js";
-import { count, seconds, time } from "./format.js";
+import { count, period, rounded, time } from "./format.js";
 import { live } from "./live.js";
 import { log } from "./log.js";
 import { windowView } from "./window.js";
@@ -23,7 +23,7 @@ const LOOK_MS = 1_000;
  * - `read(path, params)`: a read below the conversation's path that is at least as new
  *
  * It returns `update(isEdited)`, which is called at once, after each change, and again if it fails. `isEdited` says that
- * more has happened than appends, so any message may have changed.
+ * more has happened than appends, so any message may have changed. With `update.isPolled`, it is called at every check.
  */
 const TABS = [
   ["Log", log],
@@ -93,7 +93,7 @@ function showCurrent(view, { heading, panel, id, place, signal }) {
     const identity = `${currentHistory} ${conversation.created_at}`;
     if (open?.identity !== identity) close();
     open ??= start(identity);
-    if (state === open.state) return;
+    if (state === open.state && !open.update?.isPolled) return;
     // Each append adds one version and one seq.
     const edits = conversation.version - conversation.last_seq;
     await open.update?.(edits !== open.edits);
@@ -105,12 +105,19 @@ function showCurrent(view, { heading, panel, id, place, signal }) {
 function settings({ root, id, signal, latest }) {
   const card = h("div");
   root.append(card, eraseForm(id));
-  return async () => {
-    card.replaceChildren(facts(latest()));
-    // Only listings have the retention period. An ID is the first of those that begin with it.
-    const [row] = (await getLocal("v1/conversations", signal, { prefix: id, limit: 1 })).conversations;
-    if (row?.id === id && row.retention) card.replaceChildren(facts(latest(), row.retention));
-  };
+  let retention;
+  function draw() {
+    const fresh = facts(latest(), retention);
+    if (!fresh.isEqualNode(card.firstChild)) card.replaceChildren(fresh);
+  }
+  async function update() {
+    // A listing asks every node, so the other settings do not wait for it.
+    draw();
+    retention = (await getListed(id, signal))?.retention;
+    draw();
+  }
+  // Setting or cancelling a retention period changes nothing in `latest()`.
+  return Object.assign(update, { isPolled: true });
 }
 
 function facts(conversation, retention) {
@@ -125,11 +132,11 @@ function facts(conversation, retention) {
       { class: "facts" },
       fact("Version", count(conversation.version)),
       fact("Token budget", count(conversation.token_budget)),
-      fact("Compaction from", `${count(conversation.trigger_ratio * 100)} %`),
+      fact("Compaction above", `${rounded(conversation.trigger_ratio * 100, 2)} %`),
       fact("Created", time(conversation.created_at)),
       fact("Updated", time(conversation.updated_at)),
-      (end || after) && fact("Expires", end ? time(end) : `${seconds(after)} after its last write`),
-      retention && fact("Retention period", `${seconds(retention.seconds)}, ends ${time(retention.expires_at)}`),
+      (end || after) && fact("Expires", end ? time(end) : `${period(after)} after its last write`),
+      retention && fact("Retention period", `${period(retention.seconds)}, ends ${time(retention.expires_at)}`),
     ),
     h("h3", {}, "Policy"),
     json(conversation.policy),

@@ -98,8 +98,12 @@ function reachOf({ ended_summaries = [], redacted_results = [], quoted_by = [], 
   const lines = [
     ...ended_summaries.map((each) => `${summary(each)} was ended, because it may have repeated the message.`),
     ...summaries.map((each) => `${summary(each)} stays, and may repeat the message.`),
-    ...redacted_results.map((seq) => `#${seq} was redacted too: the recall tool had quoted the message there.`),
-    ...quoted_by.map((seq) => `#${seq} still quotes the message in a result of the recall tool. Redact it too.`),
+    ...redacted_results.map(
+      (seq) => `#${seq} quoted the message in a result of the recall tool, which was redacted too.`,
+    ),
+    ...quoted_by.map(
+      (seq) => `#${seq} still quotes the message in a recall result. Finish the upgrade, and redact again.`,
+    ),
   ];
   return h("ul", {}, ...lines.map((line) => h("li", {}, line)));
 }

@@ -1,7 +1,7 @@
 // The frames of the stream, newest first.
 
 import { field, h, say } from "./dom.js";
-import { count, plural, range } from "./format.js";
+import { count, plural, range, shortened } from "./format.js";
 import { message } from "./message.js";
 import { openReplies } from "./replies.js";
 import { followStream } from "./stream.js";
@@ -101,7 +101,7 @@ function shown(frame) {
     window: () => `window: ${plural(frame.used_tokens, "token")}${frame.needs_compaction ? ", needs compaction" : ""}`,
     compaction: () => `compaction of ${range(frame.range.from_seq, frame.range.to_seq)}`,
     rewind: () => `rewind of ${range(frame.range.from_seq, frame.range.to_seq)}`,
-    metadata: () => `metadata of ${count(frame.seq)}: ${JSON.stringify(frame.metadata).slice(0, METADATA_CHARS_MAX)}`,
+    metadata: () => `metadata of ${count(frame.seq)}: ${shortened(JSON.stringify(frame.metadata), METADATA_CHARS_MAX)}`,
     queue: () => `queue: ${frame.queued === undefined ? "" : `number ${count(frame.queued)} `}${frame.change}`,
     tombstoned: () => "deleted",
     erased: () => (frame.seq === undefined ? "erased" : `redaction of ${count(frame.seq)}`),

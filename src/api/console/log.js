@@ -5,9 +5,10 @@ import { h, problem, say } from "./dom.js";
 import { redactEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
 import { range } from "./format.js";
-import { message, roleClass, showWaiting } from "./message.js";
+import { markTerms, message, roleClass, showWaiting } from "./message.js";
 import { openReplies } from "./replies.js";
 import { followStream } from "./stream.js";
+import { termsOf } from "./terms.js";
 import { branchBar, versionsOf } from "./versions.js";
 import { waitingCalls } from "./waiting.js";
 import { sentLink } from "./window.js";
@@ -112,16 +113,19 @@ export function log({ root, id, signal, place, read, latest }) {
     markWaiting();
   }
   /**
-   * Draws `events`, and scrolls the one at `seq` to the position `block`, or without a seq to the end. Returns its
-   * element.
+   * Draws `events`, and scrolls the one at `seq` to the position `block`, or without a seq to the end. If that message
+   * has a word of the search `q`, it scrolls to the word. Returns the message's element.
    */
-  function draw(events, seq = 0, block) {
+  async function draw(events, seq = 0, block, q) {
     shown = events;
     list.replaceChildren(...shown.map(withForms));
     describe();
-    place.keep({ seq, branch });
+    place.keep({ seq, branch, q });
     const target = seq > 0 ? list.children[shown.findIndex((event) => event.seq >= seq)] : undefined;
-    if (target) target.scrollIntoView({ block });
+    const mark = target && markTerms(target, termsOf(q ?? ""));
+    await Promise.all([...list.querySelectorAll("img")].map(sized));
+    if (mark) mark.scrollIntoView({ block: "center" });
+    else if (target) target.scrollIntoView({ block });
     else list.scrollTop = list.scrollHeight;
     return target;
   }
@@ -129,35 +133,36 @@ export function log({ root, id, signal, place, read, latest }) {
   async function newest() {
     const { events } = await pageOf({ order: "desc" });
     hasEnd = true;
-    draw(events.reverse());
+    await draw(events.reverse());
   }
-  async function jump(from) {
+  async function jump(from, q) {
     const [before, page] = await Promise.all([
       pageOf({ order: "desc", cursor: from, limit: CONTEXT }),
       pageOf({ from_seq: from }),
     ]);
     hasEnd = !page.has_more;
     list.scrollTop = 0;
-    draw([...before.events.reverse(), ...page.events], from, "nearest")?.setAttribute("aria-current", "true");
+    const target = await draw([...before.events.reverse(), ...page.events], from, "nearest", q);
+    target?.setAttribute("aria-current", "true");
     // The button that led here may be gone.
     if (!document.activeElement.matches("[role=tab]")) list.focus({ preventScroll: true });
   }
-  function view(through, from = through) {
+  function view(through, from = through, q) {
     branch = through;
     list.classList.toggle("of-branch", branch !== null);
     bar.replaceChildren(branch === null ? "" : branchBar(id, branch, () => attempt(() => view(null))));
-    return from > 0 ? jump(from) : newest();
+    return from > 0 ? jump(from, q) : newest();
   }
   async function showOlder() {
     const { events } = await pageOf({ order: "desc", cursor: shown[0].seq });
     const all = [...events.toReversed(), ...shown];
     hasEnd &&= all.length <= SHOWN_MAX;
-    draw(all.slice(0, SHOWN_MAX), (events[0] ?? shown[0]).seq, "end");
+    await draw(all.slice(0, SHOWN_MAX), (events[0] ?? shown[0]).seq, "end");
   }
   async function showNewer() {
     const { events, has_more } = await pageOf({ cursor: shown.at(-1).seq });
     hasEnd = !has_more;
-    draw([...shown, ...events].slice(-SHOWN_MAX), events[0]?.seq, "start");
+    await draw([...shown, ...events].slice(-SHOWN_MAX), events[0]?.seq, "start");
   }
 
   /** Reads the messages on the page again, and draws those that have changed, as by a redaction or a rewind. */
@@ -181,7 +186,7 @@ export function log({ root, id, signal, place, read, latest }) {
   /** Adds new messages, and updates changed ones. The rest of the page stays as it is, because somebody may be reading it. */
   async function update(isEdited) {
     if (!isOpen) {
-      await view(Number(place.params.branch) || null, place.seq);
+      await view(Number(place.params.branch) || null, place.seq, place.params.q);
       isOpen = true;
       return;
     }
@@ -201,4 +206,9 @@ export function log({ root, id, signal, place, read, latest }) {
     describe();
   }
   return (isEdited) => inTurn(() => update(isEdited));
+}
+
+/** Resolves when an image has its height. Until then, the position of everything below it is not known. */
+function sized(image) {
+  return image.complete ? null : new Promise((resolve) => (image.onload = image.onerror = resolve));
 }

@@ -1,7 +1,7 @@
 // Shows a message of the log or of a window.
 
 import { h } from "./dom.js";
-import { count, dateOf, plural, range, time, timeLine } from "./format.js";
+import { beginning, count, dateOf, plural, range, shortened, time, timeLine } from "./format.js";
 import { blocksOf, json } from "./parts.js";
 import { durationOf, tokensOf } from "./usage.js";
 
@@ -21,6 +21,16 @@ const INTERRUPTIONS = new Map([
   ["abandoned", "abandoned"],
   ["too_large", "too large"],
 ]);
+/** The label and the level of a tool's result, by its outcome. */
+const OUTCOMES = {
+  failed: ["Failed", "bad"],
+  flagged: ["Failed", "bad"],
+  denied: ["Denied", "warn"],
+  preliminary: ["Preliminary result", null],
+};
+
+/** For the element of each long text: the whole `text`, and a function to `unfold` it. */
+const folds = new WeakMap();
 
 /** The role for use in styles. Clients may send any role, so unknown ones become `other`. */
 export function roleClass(role) {
@@ -37,7 +47,7 @@ export function standIn({ to_seq, metadata }) {
 export function chips(entries) {
   const chip = ([key, value]) => {
     const text = `${key}=${typeof value === "string" ? value : JSON.stringify(value)}`;
-    return h("bdi", { class: "chip" }, text.length > CHIP_CHARS_MAX ? `${text.slice(0, CHIP_CHARS_MAX)}…` : text);
+    return h("bdi", { class: "chip" }, shortened(text, CHIP_CHARS_MAX));
   };
   return [
     ...entries.slice(0, CHIPS_MAX).map(chip),
@@ -143,7 +153,26 @@ export function showWaiting(element, calls) {
   if (place.textContent !== marks.map((mark) => mark.textContent).join("")) place.replaceChildren(...marks);
 }
 
+/** Marks the words of a search in a drawn message, and unfolds the texts that have them. Returns the first mark. */
+export function markTerms(element, terms) {
+  for (const shown of element.querySelectorAll(".body .text")) {
+    const text = folds.get(shown)?.text ?? shown.textContent;
+    const term = terms.find((each) => each.test(text));
+    if (term === undefined) continue;
+    folds.get(shown)?.unfold();
+    shown.closest("details")?.setAttribute("open", "");
+    const [start, end] = term.locate(text);
+    shown.replaceChildren(text.slice(0, start), h("mark", {}, text.slice(start, end)), text.slice(end));
+  }
+  const mark = element.querySelector("mark");
+  // A phrase may span several parts, and JSON may escape a word.
+  if (mark === null && terms.length > 0)
+    element.querySelectorAll(".body .text").forEach((it) => folds.get(it)?.unfold());
+  return mark;
+}
+
 function draw(block) {
+  const outcomeChip = (text, level) => h("span", { class: "chip", "data-level": level }, text);
   const labelled = (label, ...content) =>
     h("div", { class: `part ${block.kind}` }, h("span", { class: "label" }, label), content);
   switch (block.kind) {
@@ -152,7 +181,7 @@ function draw(block) {
     case "reasoning":
       return h("details", { class: "muted" }, h("summary", {}, "Reasoning"), cut(block.text || "Not readable.", "p"));
     case "image":
-      return h("img", { src: block.src, alt: "Image in the message", loading: "lazy" });
+      return h("img", { src: block.src, alt: "Image in the message" });
     case "file":
       return labelled("File", cut(block.text, "pre", 2));
     case "excerpts":
@@ -161,7 +190,7 @@ function draw(block) {
       return labelled(["Calls ", h("b", {}, block.name)], cut(block.input, "pre", TOOL_LINES_MAX));
     case "result":
       return labelled(
-        block.failed ? h("b", { class: "problem" }, "Failed") : "Result",
+        block.outcome ? outcomeChip(...OUTCOMES[block.outcome]) : "Result",
         ...block.blocks.map((each) => (each.kind === "text" ? cut(each.text, "pre", TOOL_LINES_MAX) : draw(each))),
       );
     default:
@@ -172,20 +201,18 @@ function draw(block) {
 /** A text, folded if it is long. The direction of people's text is detected; JSON has none. */
 export function cut(text, tag, linesMax = LINES_MAX) {
   const shown = h(tag, { class: "text", dir: tag === "p" ? "auto" : null });
-  const beginning = text
-    .split("\n", linesMax)
-    .join("\n")
-    .slice(0, linesMax * LINE_CHARS);
-  if (beginning.length === text.length) {
+  const firstLines = beginning(text.split("\n", linesMax).join("\n"), linesMax * LINE_CHARS);
+  if (firstLines.length === text.length) {
     shown.append(text);
     return shown;
   }
   const button = h("button", { type: "button", class: "link", onclick: () => fold(shown.textContent === text) });
   const fold = (isFolded) => {
-    shown.textContent = isFolded ? beginning : text;
+    shown.textContent = isFolded ? firstLines : text;
     button.textContent = isFolded ? `Show all ${count(text.length)} characters` : "Show less";
     button.setAttribute("aria-expanded", String(!isFolded));
   };
   fold(true);
+  folds.set(shown, { text, unfold: () => fold(false) });
   return h("div", {}, shown, button);
 }

@@ -45,7 +45,8 @@ export class History {
   }
 
   /**
-   * The value below which a `share` of the observations in the last `spanMs` lie; `null` if there are none.
+   * Estimates the value below which a `share` of the observations in the last `spanMs` lie; `null` if there are none.
+   * `isAbove` says that it lies above the histogram's highest bound, which is then the `value`.
    */
   quantile(name, share, spanMs) {
     const span = this.#span(spanMs);
@@ -60,9 +61,9 @@ export class History {
     let below = { bound: 0, count: 0 };
     for (const bucket of buckets) {
       if (bucket.count >= wanted) {
-        if (bucket.bound === Infinity) return below.bound;
+        if (bucket.bound === Infinity) return { value: below.bound, isAbove: true };
         const part = (wanted - below.count) / (bucket.count - below.count);
-        return below.bound + (bucket.bound - below.bound) * part;
+        return { value: below.bound + (bucket.bound - below.bound) * part, isAbove: false };
       }
       below = bucket;
     }

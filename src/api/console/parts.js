@@ -1,10 +1,13 @@
 // Reads the parts of a stored message, whichever provider's shape they have, as blocks that a view can draw.
 //
-// A block has a `kind`: `text` or `reasoning` (`text`), `call` (`name`, `input`), `result` (`blocks`, `failed`),
+// A block has a `kind`: `text` or `reasoning` (`text`), `call` (`name`, `input`), `result` (`blocks`, `outcome`),
 // `image` (`src`), `file` (`text`), `excerpts` (`text`, `tokens`), or `other` (`name`, `input`). Clients may store any
 // JSON in a part, so no field is assumed to exist or to have the expected type.
+//
+// An ordinary result has no `outcome`. The others are `failed`, `denied`, `preliminary`, or `flagged` if only the tool's own
+// output says that it is an error, as MCP's does.
 
-import { bytes } from "./format.js";
+import { bytes, count } from "./format.js";
 
 /** How raster images begin in base64. SVG is left out on purpose: it is a document, not pixels. */
 const RASTERS = { png: /^iVBORw0KGg/, jpeg: /^\/9j\//, gif: /^R0lGOD/, webp: /^UklGR.{7}RUJQ/ };
@@ -14,15 +17,15 @@ const MEDIA = /image|file|audio|video|document|media|screenshot|inline_?data/i;
 const RESULT_PART = /^(input_)?(text|json|image|document|file|media)(-data|-url)?$/;
 /** In a tool's result, this stands for excerpts of other chats. */
 const REFERENCE = /^\[excerpts of other chats, (\d+) tokens: [\w-]+\]/;
-/** Base64 beyond this length is replaced by its size when JSON is shown. */
+/** Base64 beyond this length is shown by its size. */
 const BASE64_SHOWN_MAX = 200;
 
 /** The blocks of a message. */
-export function blocksOf({ role, parts }) {
-  const blocks = parts.flatMap(read);
+export function blocksOf(message) {
+  const blocks = message.parts.flatMap(read);
   // OpenAI's tool messages have their result as plain text.
-  const isResult = role === "tool" && blocks.every(({ kind }) => kind === "text");
-  return isResult ? [{ kind: "result", blocks: withExcerpts(blocks) }] : blocks;
+  const isResult = message.role === "tool" && blocks.every(({ kind }) => kind === "text");
+  return isResult ? [{ kind: "result", blocks: withExcerpts(blocks), outcome: outcomeOf(message) }] : blocks;
 }
 
 /** Whether a tool's result in a message stands for excerpts of other chats. */
@@ -30,7 +33,7 @@ export function hasExcerpts(message) {
   return blocksOf(message).some(({ blocks }) => blocks?.[0]?.kind === "excerpts");
 }
 
-/** One line that stands for a message in a list. */
+/** A message as plain text. */
 export function gist(event) {
   if (event.erased === true) return "(redacted)";
   const line = (block) =>
@@ -42,17 +45,24 @@ export function gist(event) {
       call: () => `calls ${block.name}`,
       result: () => block.blocks.map(line).join(" "),
     })[block.kind]?.() ?? "";
-  return blocksOf(event).map(line).join(" ").trim().slice(0, 300);
+  return blocksOf(event).map(line).join(" ").trim();
 }
 
 /** JSON for people: on one line if it is short, and without long base64. */
 export function json(value) {
-  const shorten = (_, each) => {
-    const data = typeof each === "string" ? each.replace(DATA_URL, "") : "";
-    return data.length > BASE64_SHOWN_MAX && BASE64.test(data) ? `${each.slice(0, 40)}… (${sizeOf(data)})` : each;
-  };
+  const shorten = (_, each) =>
+    typeof each === "string" && isLongBase64(each) ? `${each.slice(0, 40)}… (${count(each.length)} characters)` : each;
   const line = JSON.stringify(value, shorten);
   return line.length <= 100 ? line : JSON.stringify(value, shorten, 2);
+}
+
+/**
+ * Lists of order numbers and paths have the same alphabet as base64. So without a data URL, it takes a single line that
+ * mixes digits and both cases.
+ */
+function isLongBase64(text) {
+  if (text.length <= BASE64_SHOWN_MAX) return false;
+  return DATA_URL.test(text) || (!text.includes("\n") && [BASE64, /\d/, /[a-z]/, /[A-Z]/].every((it) => it.test(text)));
 }
 
 function read(part) {
@@ -89,9 +99,8 @@ function tool(type, part) {
     part.toolResult ??
     (/(tool|function)[_-]result$|_call_output$/.test(type) ? part : undefined);
   if (result) {
-    const output =
-      result.content ?? result.output?.value ?? result.output ?? result.response ?? result.result ?? result.payload;
-    return [resultOf(output, result.is_error === true || result.status === "error")];
+    const output = result.content ?? unwrapped(result) ?? result.response ?? result.result ?? result.payload;
+    return [resultOf(output, outcomeOf(result))];
   }
   const call =
     part.function ??
@@ -99,27 +108,54 @@ function tool(type, part) {
     part.functionCall ??
     part.function_call ??
     part.toolUse ??
+    part.toolInvocation ??
     (/tool|function_call/.test(type) ? part : undefined);
   // The AI SDK's UI messages have the tool's name in the type, and the result in the same part.
   const name = call && text(call.name, call.toolName, type.match(/^tool-(?!approval-|call$)(.+)/)?.[1]);
   if (!name) return undefined;
-  const input = call.arguments ?? call.input ?? call.args ?? call.payload ?? "";
-  const output = call.errorText ?? call.output;
+  const input = call.arguments ?? call.input ?? call.rawInput ?? call.args ?? call.payload ?? "";
   const blocks = [{ kind: "call", name, input: text(input) ?? json(input) }];
-  return output === undefined ? blocks : [...blocks, resultOf(output, call.state === "output-error")];
+  const outcome = outcomeOf(call);
+  const output = outcome === "denied" ? call.approval?.reason : (call.errorText ?? call.output ?? call.result);
+  const hasResult = output !== undefined || outcome !== undefined || call.state === "output-available";
+  return hasResult ? [...blocks, resultOf(output, outcome)] : blocks;
 }
 
-function resultOf(output, failed) {
+/** The AI SDK wraps an output with its type. Any other object is the tool's own, even if it has a `value`. */
+function unwrapped({ type, output }) {
+  if (type !== "tool-result") return output;
+  if (output?.type === "execution-denied") return output.reason;
+  return /^((error-)?(text|json)|content)$/.test(text(output?.type)) ? output.value : output;
+}
+
+/** Reads each provider's and framework's way to say how a call has ended, as `formats/request/read/tools.rs` does. */
+function outcomeOf({ type, state, status, is_error, approval, preliminary, content, output, response }) {
+  const outputType = type === "tool-result" ? output?.type : undefined;
+  if (state === "output-denied" || approval?.approved === false || outputType === "execution-denied") return "denied";
+  const isError =
+    is_error === true ||
+    ["error", "failed"].includes(status) ||
+    state === "output-error" ||
+    ["error-text", "error-json"].includes(outputType) ||
+    (response?.error ?? null) !== null ||
+    text(content?.type)?.endsWith("_tool_result_error");
+  if (isError) return "failed";
+  return preliminary === true ? "preliminary" : undefined;
+}
+
+function resultOf(output, outcome) {
+  if (outcome !== undefined && output === undefined) return { kind: "result", blocks: [], outcome };
   // A list may also be the tool's own data, which is shown whole.
   const isPart = (each) => typeof each === "object" && each !== null && RESULT_PART.test(typeOf(each));
   // Gemini's result is an object, even if it has only a text.
   const [first, ...more] = typeof output === "object" ? Object.values(output ?? {}) : [];
-  if (more.length === 0 && REFERENCE.test(text(first))) return resultOf(first, failed);
+  if (more.length === 0 && REFERENCE.test(text(first))) return resultOf(first, outcome);
   const blocks =
     Array.isArray(output) && output.length > 0 && output.every(isPart)
       ? output.flatMap(read)
       : [{ kind: "text", text: text(output) ?? json(output ?? null) }];
-  return { kind: "result", blocks: withExcerpts(blocks), failed };
+  if (output?.isError === true) outcome ??= "flagged";
+  return { kind: "result", blocks: withExcerpts(blocks), outcome };
 }
 
 /** The blocks of a result, with one of its own for a reference at its start. */
@@ -137,30 +173,17 @@ function media(type, part) {
   if (!MEDIA.test(type)) return undefined;
   const file = typeof part[type] === "object" && part[type] !== null ? part[type] : part;
   const { source } = file;
-  const content = text(
-    source?.data,
-    source?.bytes,
-    source?.url,
-    file.url,
-    file.image_url,
-    file.data,
-    file.image,
-    file.file_data,
-    file.file_url,
-    file.fileUri,
-    file.file_uri,
-    file.uri,
-    file.result,
-  );
+  const link = text(source?.url, file.url, file.image_url, file.file_url, file.fileUri, file.file_uri, file.uri);
+  const content = text(source?.data, source?.bytes, link, file.data, file.image, file.file_data, file.result);
   if (content === undefined) return undefined;
   const data = content.replace(DATA_URL, "");
-  const isInline = BASE64.test(data);
-  const standard = isInline ? data.replaceAll("-", "+").replaceAll("_", "/") : "";
+  const standard = BASE64.test(data) ? data.replaceAll("-", "+").replaceAll("_", "/") : "";
   const raster = Object.keys(RASTERS).find((name) => RASTERS[name].test(standard));
   if (raster) return [{ kind: "image", src: `data:image/${raster};base64,${standard}` }];
   const name =
     text(file.filename, file.name, file.title, file.mediaType, file.mimeType, file.mime_type, source?.media_type) ??
     type;
+  const isInline = data !== content || (content !== link && isLongBase64(content));
   return [{ kind: "file", text: `${name}: ${isInline ? sizeOf(data) : content}` }];
 }
 
@@ -170,5 +193,5 @@ function text(...values) {
 }
 
 function sizeOf(base64) {
-  return bytes(Math.floor(base64.length * 0.75));
+  return bytes(Math.floor(base64.replace(/[=\s]/g, "").length * 0.75));
 }

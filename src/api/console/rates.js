@@ -1,7 +1,7 @@
 // What the responding node is doing: numbers, each with a line of its last minutes.
 
 import { h, say, svg } from "./dom.js";
-import { bytes, plural, seconds, short } from "./format.js";
+import { bytes, count, elapsed, plural, short } from "./format.js";
 
 /** Rates and quantiles are over this time. */
 const SPAN_MS = 30_000;
@@ -9,18 +9,22 @@ const SPAN_MS = 30_000;
 const POINTS_MAX = 90;
 
 const rate = (name) => (history) => history.rate(name, SPAN_MS);
-const quantile =
-  (name, share, factor = 1) =>
-  (history) => {
-    const found = history.quantile(name, share, SPAN_MS);
-    return found === null ? null : found * factor;
-  };
 const gauge = (name) => (history) => history.gauge(name);
-const latency = (name, factor) => (history) => {
-  const [p50, p99] = [0.5, 0.99].map((share) => quantile(name, share, factor)(history));
-  return p50 === null ? "none in 30 s" : `p50 ${short(p50)} ms, p99 ${short(p99)} ms`;
-};
-const per = (limit) => (history) => `of ${short(history.gauge(limit))} allowed`;
+const per = (limit) => (history) => `of ${count(history.gauge(limit))} allowed`;
+
+/** The tile of a histogram. `factor` converts its unit to milliseconds. */
+function latency(title, name, factor = 1) {
+  const quantile = (history, share) => history.quantile(name, share, SPAN_MS);
+  // A histogram gives only estimates, however round they are.
+  const write = ({ value, isAbove }) => short(value * factor).replace(/^≈?/, isAbove ? ">" : "≈");
+  const others = (history) => {
+    const [p50, p99] = [quantile(history, 0.5), quantile(history, 0.99)];
+    const unbroken = (name, found) => [name, write(found), "ms"].join("\u00a0");
+    return p50 === null ? "none in 30 s" : `${unbroken("p50", p50)}, ${unbroken("p99", p99)}`;
+  };
+  const p95 = (history) => quantile(history, 0.95);
+  return [title, "ms", (history) => p95(history)?.value ?? null, (_, history) => write(p95(history)), others];
+}
 
 /** For each tile: name, unit, value, how the value is written, and a second line of text. */
 const METRICS = [
@@ -31,15 +35,9 @@ const METRICS = [
     short,
     (history) => `${bytes(history.rate("fastpaca_appended_bytes_total", SPAN_MS))}/s of messages`,
   ],
-  ["Append p95", "ms", quantile("fastpaca_append_latency_ms", 0.95), short, latency("fastpaca_append_latency_ms", 1)],
-  ["Window p95", "ms", quantile("fastpaca_window_latency_ms", 0.95), short, latency("fastpaca_window_latency_ms", 1)],
-  [
-    "Disk sync p95",
-    "ms",
-    quantile("fastpaca_journal_fsync_seconds", 0.95, 1000),
-    short,
-    latency("fastpaca_journal_fsync_seconds", 1000),
-  ],
+  latency("Append p95", "fastpaca_append_latency_ms"),
+  latency("Window p95", "fastpaca_window_latency_ms"),
+  latency("Disk sync p95", "fastpaca_journal_fsync_seconds", 1000),
   [
     "Server errors",
     "/s",
@@ -66,7 +64,7 @@ const METRICS = [
     "",
     gauge("fastpaca_http_requests_inflight"),
     short,
-    (history) => plural(history.gauge("fastpaca_proposals_inflight") ?? 0, "proposal") + " under way",
+    (history) => plural(history.gauge("fastpaca_proposals_inflight"), "proposal") + " under way",
   ],
   ["Streams", "", gauge("fastpaca_streams"), short, per("fastpaca_stream_limit")],
   [
@@ -89,14 +87,14 @@ const METRICS = [
     "",
     gauge("fastpaca_disk_free_bytes"),
     bytes,
-    (history) => `${plural(history.gauge("fastpaca_journal_segments") ?? 0, "journal segment")}`,
+    (history) => plural(history.gauge("fastpaca_journal_segments"), "journal segment"),
   ],
   [
     "Archive backlog",
     "",
     gauge("fastpaca_raft_pending_flush_messages"),
     short,
-    (history) => `for ${seconds(history.gauge("fastpaca_archive_lag_seconds"))}`,
+    (history) => `for ${elapsed(history.gauge("fastpaca_archive_lag_seconds"))}`,
   ],
 ];
 
@@ -133,7 +131,7 @@ function tile([name, unit, read, write, more]) {
     element,
     draw(history) {
       const now = read(history);
-      say(value, now === null ? "–" : write(now));
+      say(value, now === null ? "–" : write(now, history));
       say(note, more(history));
       points.push(now ?? 0);
       if (points.length > POINTS_MAX) points.shift();

@@ -1,7 +1,7 @@
 // The form that tells whether a word reached the model of one call.
 
 import { field, h, problem } from "./dom.js";
-import { count, plural, range } from "./format.js";
+import { count, plural, range, shortened } from "./format.js";
 import { logLink, why } from "./sent.js";
 import { stepsOf } from "./steps.js";
 import { termsOf } from "./terms.js";
@@ -40,11 +40,10 @@ export function searchForm(id, place, read) {
   let current;
   async function find() {
     const call = current;
-    const terms = () => termsOf(place.params.word ?? "");
-    if (element.hidden || terms().length === 0) return found.replaceChildren();
+    if (element.hidden || termsOf(place.params.word ?? "").length === 0) return found.replaceChildren();
     call.log ??= await readLog(read, call.sent.ranges.at(-1).to_seq);
     if (call !== current) return;
-    const fresh = answer(id, call, terms());
+    const fresh = answer(id, call, place.params.word);
     // A screen reader would read an unchanged answer again.
     if (fresh.textContent !== found.textContent) found.replaceChildren(fresh);
   }
@@ -69,7 +68,8 @@ async function readLog(read, to_seq) {
   }
 }
 
-function answer(id, call, terms) {
+function answer(id, call, search) {
+  const terms = termsOf(search);
   const { verdict, hits, gap } = findWord(call, ...terms);
   const steps = stepsOf(call.reply);
   const isFirstOfSeveral = steps.count > 1 && !call.isLast;
@@ -78,14 +78,15 @@ function answer(id, call, terms) {
     return h(
       "li",
       {},
-      logLink(id, hit.seq, `#${hit.seq}`),
+      logLink(id, hit.seq, `#${hit.seq}`, search),
       ` ${explanation(call.sent, hit)}: `,
       h(
         "q",
         { dir: "auto" },
-        hit.text.slice(Math.max(0, index - CONTEXT), index),
+        index > CONTEXT && "…",
+        hit.text.slice(Math.max(0, index - CONTEXT), index).replace(/^[\udc00-\udfff]/, ""),
         h("mark", {}, hit.text.slice(index, end)),
-        hit.text.slice(end, end + CONTEXT),
+        shortened(hit.text.slice(end), CONTEXT),
       ),
     );
   };

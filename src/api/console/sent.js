@@ -2,13 +2,14 @@
 
 import { addressOf } from "./address.js";
 import { h } from "./dom.js";
-import { count } from "./format.js";
+import { count, shortened } from "./format.js";
 import { gist } from "./parts.js";
 import { rangeOf } from "./verdict.js";
-import { CUTS, REASONS, STEPS, logBar, messages, tableOfFates } from "./window.js";
+import { ALL_REASONS, CUTS, STEPS, logBar, messages, tableOfFates } from "./window.js";
 
+const PREVIEW_CHARS_MAX = 300;
 const WHY = {
-  ...REASONS,
+  ...ALL_REASONS,
   ...CUTS,
   emptied: "the fallback left nothing of it",
   shortened: "a long part was cut down to its beginning and end",
@@ -19,13 +20,14 @@ const WHY = {
 };
 const FATES = { whole: "in", reduced: "in part", summarised: "summarised", left_out: "left out", unknown: "unknown" };
 
-export function logLink(id, seq, text) {
-  return h("a", { href: addressOf({ id, seq }) }, text);
+/** The log marks the words of the search `q` in that message. */
+export function logLink(id, seq, text, q) {
+  return h("a", { href: addressOf({ id, seq, params: { q } }) }, text);
 }
 
 /** Says in a few sentences what a call was sent. `step` names the call among several steps of its reply. */
 export function overview(id, sent, reply, step) {
-  const said = gist(reply);
+  const said = shortened(gist(reply), PREVIEW_CHARS_MAX);
   return h(
     "div",
     {},

@@ -1,6 +1,6 @@
 // Reads the tokens and the duration of a reply from what is stored with it. Clients may store any JSON there.
 
-import { count, dateOf, seconds } from "./format.js";
+import { count, dateOf, elapsed } from "./format.js";
 import { stepsOf } from "./steps.js";
 
 // The providers' and frameworks' names for each figure. `Usage::counts` in `formats/reply/report.rs` has the rules.
@@ -36,7 +36,7 @@ export function tokensOf(reply) {
 }
 
 /**
- * Such as `4.2 s after #7`. A reply is stored when it ends, so the time since the message that it follows is its
+ * Such as `≈4.2 s after #7`. A reply is stored when it ends, so the time since the message that it follows is its
  * duration. Returns `null` for a regenerated, copied or imported reply, whose start is not stored.
  */
 export function durationOf(reply, previous) {
@@ -44,7 +44,7 @@ export function durationOf(reply, previous) {
   if (reply.copy_of || dateOf(reply) !== reply.inserted_at) return null;
   const ms = new Date(reply.inserted_at) - new Date(previous.inserted_at);
   if (!(ms >= CALL_MS_MIN)) return null;
-  return `${ms < 10_000 ? `${(ms / 1_000).toFixed(1)} s` : seconds(ms / 1_000)} after #${count(previous.seq)}`;
+  return `${elapsed(ms / 1_000)} after #${count(previous.seq)}`;
 }
 
 /** The provider's usage, wherever a streamed reply, an application or an adapter keeps it. */

@@ -54,20 +54,20 @@ function byVerdict(a, b) {
 
 /** The searchable texts of a message. Those within a tool result have the kind `result`, unless they are files or excerpts. */
 function textsOf({ role, parts }) {
-  const read = ({ kind, text, name, input, blocks, failed }) => {
+  const read = ({ kind, text, name, input, blocks, outcome }) => {
+    // A model gets no preliminary output, and not always the reason for a denial.
+    const within = { kind: ["preliminary", "denied"].includes(outcome) ? "other" : kind, failed: outcome === "failed" };
     if (kind === "result")
       return blocks
         .flatMap(read)
-        .map((inner) => (["file", "excerpts"].includes(inner.kind) ? inner : { ...inner, kind, failed }));
+        .map((inner) => (["file", "excerpts"].includes(inner.kind) ? inner : { ...inner, ...within }));
     return kind === "image" ? [] : [{ kind, text: text ?? `${name} ${input}` }];
   };
   const all = parts.flatMap((part) => {
     const blocks = blocksOf({ role, parts: [part] });
     const tool = part.toolName ?? blocks[0]?.name;
     const modelOutput = part.toolMetadata?.modelOutput;
-    // A model gets no preliminary output, and the reason for a decision only if that was a denial.
-    const doubtful = (text) => (part.preliminary && text.kind === "result" ? { ...text, kind: "other" } : text);
-    const texts = blocks.flatMap(read).map(doubtful);
+    const texts = blocks.flatMap(read);
     if (typeof part.approval?.reason === "string") texts.push({ kind: "other", text: part.approval.reason });
     if (typeof modelOutput !== "string") return texts.map((text) => ({ ...text, tool }));
     const forModel = { kind: "result", text: modelOutput, isForModel: true };

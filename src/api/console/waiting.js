@@ -15,19 +15,19 @@ export function waitingCalls(events) {
   for (const event of transcript.slice(transcript.findLastIndex(isUserMessage) + 1)) {
     // OpenAI's tool messages name their call outside of their parts.
     for (const part of [...event.parts, ...(event.tool_call_id ? [{ tool_call_id: event.tool_call_id }] : [])]) {
-      const inner = part.functionCall ?? part.functionResponse ?? part.toolUse ?? part.toolResult ?? part;
+      const inner =
+        part.functionCall ?? part.functionResponse ?? part.toolUse ?? part.toolResult ?? part.toolInvocation ?? part;
       // Gemini's calls may have only a name.
       const id = CALL_IDS.map((name) => inner[name]).find(Boolean) ?? inner.name;
       const blocks = blocksOf({ parts: [part] });
       const isRemote = part.type === "mcp_approval_request" && typeof part.name === "string";
       const name = isRemote ? part.name : blocks.find(({ kind }) => kind === "call")?.name;
-      const isDenied = part.state === "output-denied" || part.approval?.approved === false;
       if (part.type === "tool-approval-request") {
         for (const call of calls) if (call.id === id) Object.assign(call, { isAsking: true, request: part.approvalId });
       } else if (part.type === "tool-approval-response") {
         for (const call of calls) if (call.request === part.approvalId) call.isAsking = false;
         if (part.approved === false) calls = calls.filter((call) => call.request !== part.approvalId);
-      } else if (name === undefined || isDenied || blocks.some(({ kind }) => kind === "result")) {
+      } else if (name === undefined || blocks.some(({ kind }) => kind === "result")) {
         const answered = calls.find((call) => call.id === id);
         calls = calls.filter((call) => call !== answered);
       } else if (!event.metadata?.interrupted) {

@@ -12,21 +12,27 @@ const MESSAGES_MAX = 50;
 const REQUEST_LINES_MAX = 400;
 /** How many of the newest events are searched for a reply. */
 const REPLY_SEARCHED_MAX = 100;
+/** How many events are searched for redactions. */
+const REDACTED_SEARCHED_MAX = 1_000;
 
 /** The formats for which requests can be made. */
 const FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"];
 
-export const REASONS = {
+/** The reasons that the server reports. */
+const REASONS = {
   over_limit: "older than the newest messages that the policy keeps",
   over_max_tokens: "cut when the window reached the policy's max_tokens, or its maximum number of messages",
   over_budget: "cut when the window reached its budget, or its maximum number of messages",
   exceeds_budget: "larger than the budget, alone or with its turn or tool round",
-  message_skipped: "nothing of it is for a model: empty, of skipped kinds, or an interrupted call",
+  message_skipped: "nothing of it is for a model: redacted, empty, of skipped kinds, or an interrupted call",
   parts_skipped: "some of its parts are not for a model, the rest is in",
   result_compacted: "a tool call whose result was compacted away",
   results_cleared: "in the window, with its tool results cut to a few words",
   taken_back: "rewound; the log keeps it",
 };
+
+/** Those, and the reason that the console finds out itself. */
+export const ALL_REASONS = { ...REASONS, redacted: "redacted" };
 
 /** Cuts that a rejection has caused. */
 export const CUTS = {
@@ -84,6 +90,8 @@ export function windowView({ root, id, place, read, latest }) {
     const query = { ...asked, at_version, format, reserved_tokens: call?.reserved_tokens, explain: true };
     const reading = (newest = read("/window", query));
     const found = await reading;
+    const skipped = (found.left_out ?? []).filter(({ reason }) => reason === "message_skipped");
+    for (const each of await redactedAmong(skipped, read)) each.reason = "redacted";
     const conversation = latest();
     const inForce = asked.budget_tokens === "" ? conversation.token_budget : Number(asked.budget_tokens);
     // Drawing the same again would fold what the reader has unfolded.
@@ -130,6 +138,17 @@ async function newestCall(read) {
   const reply = events.find(({ metadata }) => hasManifest(metadata?.window?.receipt));
   const call = reply && (await read(`/events/${reply.seq}/sent`, { limit: 0 }));
   return call?.budget_tokens === null ? undefined : call;
+}
+
+/** Those of the ranges, which are in order, that have only redacted messages. The server reports them as skipped. */
+export async function redactedAmong(ranges, read) {
+  if (ranges.length === 0) return [];
+  const bounds = { from_seq: ranges[0].from_seq, to_seq: ranges.at(-1).to_seq };
+  const { events } = await read("/events", { ...bounds, order: "desc", limit: REDACTED_SEARCHED_MAX, media: "link" });
+  const seqs = events.filter(({ erased }) => erased === true).map(({ seq }) => seq);
+  return ranges.filter(
+    ({ from_seq, to_seq }) => seqs.filter((seq) => from_seq <= seq && seq <= to_seq).length > to_seq - from_seq,
+  );
 }
 
 export function sentLink(id, seq, text = `What reply #${seq} was sent`) {
@@ -231,8 +250,9 @@ function budgetBar(found, budget, conversation) {
   bar.append(
     slice("free", Math.max(0, budget - found.used_tokens), `${count(budget - found.used_tokens)} tokens free`),
   );
-  const trigger = conversation.trigger_ratio * conversation.token_budget;
-  const mark = h("span", { class: "mark", title: `needs compaction from ${count(Math.round(trigger))} tokens` });
+  // As in `Settings::trigger_tokens`.
+  const trigger = Math.floor(conversation.trigger_ratio * conversation.token_budget + 1e-6);
+  const mark = h("span", { class: "mark", title: `needs compaction above ${count(trigger)} tokens` });
   mark.style.insetInlineStart = `${(100 * trigger) / budget}%`;
   const kinds = ["summary", "marker", "system", "user", "assistant", "tool", "other", "free"];
   const tokens = new Map(kinds.map((kind) => [kind, 0]));
@@ -256,7 +276,7 @@ function budgetBar(found, budget, conversation) {
       { class: "keys" },
       legend,
       trigger <= budget &&
-        h("li", {}, h("span", { class: "swatch line" }), ` needs compaction from ${count(Math.round(trigger))}`),
+        h("li", {}, h("span", { class: "swatch line" }), ` needs compaction above ${count(trigger)}`),
     ),
   );
 }
@@ -280,7 +300,7 @@ function fates(found) {
     const inPart = reason === "parts_skipped" || reason === "results_cleared";
     const tokens = inPart ? tokensIn(from_seq, to_seq) : null;
     const fate = inPart ? "in part" : reason === "taken_back" ? "rewound" : "left out";
-    const why = (reason === "over_budget" && CUTS[found.cut_by]) || (REASONS[reason] ?? reason);
+    const why = (reason === "over_budget" && CUTS[found.cut_by]) || (ALL_REASONS[reason] ?? reason);
     return { fate, from: from_seq, to: to_seq, tokens, why };
   });
   // Only the notes tell that a message was shortened, or has lost its files.

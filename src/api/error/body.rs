@@ -20,8 +20,8 @@ pub(crate) struct Error {
     /// after a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unknown_base: Option<bool>,
-    /// With `moved_on` after `if_transcript`: false if nothing has left the transcript, so that a tool's
-    /// result still has its call. True if something was rewound, removed or redacted, or if that is unknown.
+    /// With `moved_on` after `if_transcript`: false if a tool's result still has its call. True if something
+    /// was rewound or removed, if a redaction may have reached the call, or if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewritten: Option<bool>,
     /// With `invalid_range`: the summary that the range would cut through, or the range that was rewound
@@ -44,6 +44,9 @@ pub(crate) struct Error {
     /// With `awaiting_results`: the tool calls that have no result yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tool_call_ids: Option<Vec<String>>,
+    /// With `awaiting_results` after a begin: pass it as `if_transcript` when you begin with the results.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
     /// With `replying`: the ids of the open replies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replies: Option<Vec<String>>,

@@ -19,7 +19,7 @@ use crate::conversation::{
     MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, QueueRejection, Rejection, ReplyId, ReplyStatus,
 };
 use crate::formats::sync;
-use crate::shards::{ControlError, ForkError, ReadError, ReplyError, WriteError};
+use crate::shards::{ControlError, ForkError, ReadError, RedactError, ReplyError, WriteError};
 
 /// The settings that a `413` names.
 pub(crate) const BODY_SETTING: &str = "FASTPACA_BODY_MAX_BYTES";
@@ -137,8 +137,12 @@ pub(crate) enum ApiError {
         token_count: u32,
         budget_tokens: u64,
     },
-    /// These tool calls have no results yet, so no request to a model can be made.
-    AwaitingResults(Vec<String>),
+    /// These tool calls have no results yet, so no request to a model can be made. `version` is set after
+    /// a begin, whose reply has ended at that version.
+    AwaitingResults {
+        ids: Vec<String>,
+        version: Option<u64>,
+    },
     /// There is nothing for a model to reply to; the text says why.
     NothingToAnswer(String),
     /// A reported error of a provider does not say that the request was too long.
@@ -230,7 +234,7 @@ impl ApiError {
             ApiError::Conflict { .. } | ApiError::ClusterRejects(_) => (StatusCode::CONFLICT, "conflict"),
             ApiError::PreconditionFailed { .. } => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
             ApiError::OverBudget { .. } => (StatusCode::CONFLICT, "over_budget"),
-            ApiError::AwaitingResults(_) => (StatusCode::CONFLICT, "awaiting_results"),
+            ApiError::AwaitingResults { .. } => (StatusCode::CONFLICT, "awaiting_results"),
             ApiError::NothingToAnswer(_) => (StatusCode::CONFLICT, "nothing_to_answer"),
             ApiError::NotAnOverflow => (StatusCode::BAD_REQUEST, "not_an_overflow"),
             ApiError::NoFallback => (StatusCode::CONFLICT, "no_fallback"),
@@ -344,7 +348,7 @@ impl ApiError {
                 "Message {seq} must be in the request and has {token_count} tokens, for which a budget of {budget_tokens} \
                  leaves no room"
             ),
-            ApiError::AwaitingResults(ids) => {
+            ApiError::AwaitingResults { ids, .. } => {
                 format!("These tool calls have no result yet: {}", ids.join(", "))
             }
             ApiError::Tombstoned => "Conversation was deleted and takes no more writes".into(),
@@ -398,7 +402,8 @@ impl ApiError {
             }
             ApiError::WindowTooLarge { limit_bytes } => format!(
                 "The window takes more than {limit_bytes} bytes: ask for less by budget_tokens, set a lower limit in \
-                 the policy, or compact"
+                 the policy, or compact. A result that a provider's code waits for is never shortened, so \
+                 its tool must return less"
             ),
             ApiError::ForkTooLarge { limit_bytes } => format!(
                 "The summaries and message records that this fork starts with take more than {limit_bytes} \
@@ -436,7 +441,10 @@ impl ApiError {
                 body.budget_tokens = Some(*budget_tokens);
                 body.token_count = Some((*token_count).into());
             }
-            ApiError::AwaitingResults(ids) => body.tool_call_ids = Some(ids.clone()),
+            ApiError::AwaitingResults { ids, version } => {
+                body.tool_call_ids = Some(ids.clone());
+                body.version = *version;
+            }
             ApiError::EventIdTaken { seq } => body.seq = Some(*seq),
             ApiError::MovedOn { why, version } => {
                 body.current_version = *version;
@@ -593,6 +601,17 @@ impl From<ReplyError> for ApiError {
             ReplyError::Rejected(rejection) => rejection.into(),
             ReplyError::Write(error) => error.into(),
             ReplyError::Read(error) => error.into(),
+        }
+    }
+}
+
+impl From<RedactError> for ApiError {
+    fn from(error: RedactError) -> ApiError {
+        match error {
+            RedactError::NoSuchEvent => ApiError::NoSuchEvent,
+            RedactError::Rejected(rejection) => rejection.into(),
+            RedactError::Read(error) => error.into(),
+            RedactError::Write(error) => error.into(),
         }
     }
 }

@@ -93,6 +93,7 @@ impl Frame {
                 QueueChange::Joined => json.raw(r#","change":"joined""#),
                 QueueChange::Answered => json.raw(r#","change":"answered""#),
                 QueueChange::Stopped => json.raw(r#","change":"stopped""#),
+                QueueChange::Due => json.raw(r#","change":"due""#),
             };
         })
     }

@@ -20,8 +20,10 @@ use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, AppendOptions, Expected, Extras};
-use crate::api::wire::response;
-use crate::conversation::{Action, ConversationId, Copies, IfReplying, NewMessage, Outcome, Write, Written};
+use crate::api::wire::{names, response};
+use crate::conversation::{
+    Action, ConversationId, Copies, IfReplying, NewMessage, Outcome, PROTOCOL_22, Write, Written,
+};
 
 /// Where the appended messages are in the log.
 #[derive(Default, Serialize, ToSchema)]
@@ -166,9 +168,9 @@ async fn apply(
         && expected.transcript.is_none()
         && !queues
         && conditions.if_replying() == IfReplying::Reject;
-    let Extras { create, metadata, close, rewind_to, keep_ids } =
+    let Extras { create, metadata, close, rewind_to, keep_ids, due } =
         extras.map(|extras| *extras).unwrap_or_default();
-    let write = Write {
+    let mut write = Write {
         messages,
         event_ids,
         idempotency,
@@ -180,7 +182,16 @@ async fn apply(
         keep_ids,
         queue: None,
         copies: Copies::default(),
+        due,
+        takes_turn: false,
     };
+    let if_replying = conditions.stated_if_replying();
+    if due && (close || if_replying == Some(IfReplying::Proceed)) {
+        return Err(ApiError::InvalidRequest("due excludes close and if_replying: proceed".into()));
+    }
+    if queues || if_replying.is_some() {
+        heed_if_replying(scope, &mut write, if_replying);
+    }
     if !only_appends {
         // Boxed, so that this rarely needed future does not enlarge the future of every append.
         return Box::pin(write_guarded(scope, id, conditions, expected, Box::new(write), queues)).await;
@@ -191,6 +202,20 @@ async fn apply(
     match scope.shards().write(id, write, if_version).await? {
         rejected @ Outcome::Rejected(_) => Err(precondition::rejection(matched, rejected)),
         outcome => Ok(outcome),
+    }
+}
+
+/// Handles an explicit `if_replying` on a message of the assistant, which by default passes an open reply.
+/// `stop` applies, as when a person takes over from the model. `reject` and `queue` do not.
+fn heed_if_replying(scope: &Scope, write: &mut Write, if_replying: Option<IfReplying>) {
+    if write.due || write.close || write.may_rewind() || !write.only_answers() {
+        return;
+    }
+    match if_replying {
+        Some(IfReplying::Proceed) => {}
+        // The last release accepts this request, so it must not make an upgrade final.
+        Some(IfReplying::Stop) if scope.shards().requires_protocol(PROTOCOL_22) => write.takes_turn = true,
+        _ => names::note_ignored("if_replying"),
     }
 }
 

@@ -178,7 +178,7 @@ fn name_in(bytes: &[u8]) -> Result<Option<String>, ApiError> {
     let (text, _) = check_json(bytes, 0).map_err(|fault| ApiError::InvalidJson(fault.to_string()))?;
     let body: Object<Named<'_>> = serde_json::from_str(text).map_err(|error| {
         if error.is_data() {
-            ApiError::InvalidRequest("name is given twice".into())
+            ApiError::InvalidRequest(format!("The body is not accepted: {error}"))
         } else {
             ApiError::InvalidJson(format!("The body is not valid JSON: {error}"))
         }

@@ -6,7 +6,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::shared_copy;
+use super::{kept_keys, shared_copy};
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
 use crate::api::log_detail::Detail;
@@ -41,7 +41,7 @@ pub(crate) async fn put(
     });
     // The futures of forks and shared copies are boxed, since few requests need them.
     let outcome = match fork_of {
-        None => conditions.propose_or_create(&scope, &id, expected, Action::Put(put)).await?,
+        None => kept_keys::put(&scope, &id, conditions, expected, put).await?,
         Some(ForkOf::Log { id: source, at_seq, since }) => {
             scope.principal.check_id(source.as_str())?;
             scope.fence(&source, since);

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::one_event::{at_least, named};
+use super::one_event::named;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe};
@@ -20,7 +20,7 @@ use crate::formats::intake::edit::RESERVED_KEYS;
 use crate::formats::intake::hints::is_pinned;
 use crate::formats::json::{fields_of, get_field};
 use crate::formats::stored::timed::is_timed;
-use crate::shards::ReadOptions;
+use crate::shards::{ReadOptions, at_least};
 
 /// The metadata of a message after a patch.
 #[derive(Serialize, ToSchema)]

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::listing;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params, PieceBody};
+use crate::api::log_detail::Detail;
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
@@ -111,7 +112,7 @@ pub(crate) async fn erasures(
 
 /// Whether an ID is taken, erased or free. An import asks before it creates a conversation.
 pub(crate) async fn id_use(State(scope): State<Scope>, Id(id): Id) -> Result<Response, ApiError> {
-    Ok(response::json(StatusCode::OK, &scope.app.shards.id_use(&id).await?))
+    Ok(Detail::Unchecked.on(response::json(StatusCode::OK, &scope.app.shards.id_use(&id).await?)))
 }
 
 /// Applies an encoded command that restores a piece of a conversation, or erasures. Other commands are
@@ -206,7 +207,7 @@ impl FromQuery for ErasuresSince {
         let group = group(params)?;
         let after = number(params, "after")?;
         let is_local = ReadOptions::from_query(params)?.consistency == Consistency::Local;
-        Ok(ErasuresSince(ErasuresQuery { group, after, since_ms: 0, is_local }))
+        Ok(ErasuresSince(ErasuresQuery { group, after, is_local }))
     }
 }
 

@@ -68,7 +68,7 @@ pub(crate) async fn list(
 
 fn unknown_filter(name: &str) -> ApiError {
     let key = match name {
-        "metadata" | "owned_by" | "ownedBy" => "KEY",
+        "metadata" => "KEY",
         _ => name.strip_prefix("metadata_").unwrap_or(name),
     };
     ApiError::InvalidRequest(format!(
@@ -199,9 +199,10 @@ pub(crate) fn list_doc() -> Operation {
     describe("list_conversations", "List conversations by id, or the newest first")
         .query(
             "order",
-            Kind::OneOf(&["id", "updated", "created"]),
+            Kind::OneOf(&["id", "updated", "created", "oldest"]),
             "`id`: in the order of ids (the default). `updated`: the newest change first (the default with `q` or \
-             `queue`). `created`: the most recently created first.",
+             `queue`). `created`: the most recently created first. `oldest`: with `queue=due`, the one \
+             that has waited longest first.",
         )
         .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
         .query(
@@ -211,7 +212,7 @@ pub(crate) fn list_doc() -> Operation {
         )
         .query(
             "queue",
-            Kind::OneOf(&["awaits_reply", "awaits_results", "due"]),
+            Kind::OneOf(&["awaits_reply", "awaits_results", "due", "failed"]),
             "Only conversations whose queue has this state.",
         )
         .query(
@@ -255,11 +256,19 @@ fn parse(
     let statuses = [only(Status::Active), only(Status::Tombstoned), ("all", None)];
     // A user expects a deleted chat to be gone. A backend must find it, in order to erase it.
     let default_status = scope.principal.is_token().then_some(Status::Active);
-    let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated), ("created", ListOrder::Created)];
+    let orders = [
+        ("id", ListOrder::Id),
+        ("updated", ListOrder::Updated),
+        ("created", ListOrder::Created),
+        ("oldest", ListOrder::Oldest),
+    ];
     let queue = params.choice("queue", &QueueState::ALL.map(|state| (state.as_str(), state)))?;
     // Only the order `updated` has an index of queues.
     let implied = (is_search || queue.is_some()).then_some(ListOrder::Updated);
     let order = params.choice("order", &orders)?.or(implied).unwrap_or_default();
+    if order == ListOrder::Oldest && queue != Some(QueueState::Due) {
+        return Err(ApiError::InvalidRequest("order=oldest requires queue=due".into()));
+    }
     let parse_cursor = |text: &str| {
         let opened = scope.cursor_seal(order).map_or(Some(text.into()), |seal| seal.open(text));
         let parsed = opened.and_then(|text| match is_search {

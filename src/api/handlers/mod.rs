@@ -12,6 +12,7 @@ pub(super) mod files;
 pub(super) mod fingerprint;
 pub(super) mod health;
 pub(super) mod internal;
+mod kept_keys;
 pub(super) mod listing;
 pub(super) mod log_changes;
 pub(super) mod log_pages;

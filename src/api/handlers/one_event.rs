@@ -16,7 +16,7 @@ use crate::api::wire::response;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
 use crate::formats::view::View;
-use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent};
+use crate::shards::{EventPage, EventsQuery, ReadOptions, StoredEvent, at_least};
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -47,11 +47,6 @@ pub(crate) fn read_doc() -> Operation {
         .fails(&[400, 404])
 }
 
-/// Reads from any replica that has this version.
-pub(super) fn at_least(version: u64) -> ReadOptions {
-    ReadOptions { consistency: Consistency::Local, min_version: Some(version) }
-}
-
 /// The event with this name, and the version at which it was read.
 pub(super) async fn named(
     scope: &Scope,
@@ -60,18 +55,6 @@ pub(super) async fn named(
     options: ReadOptions,
     with_versions: bool,
 ) -> Result<(StoredEvent, u64), ApiError> {
-    read_named(scope, id, name, options, |seq| EventsQuery { with_versions, ..EventsQuery::only(seq) }).await
-}
-
-/// Reads the named event with the query that `query_for` builds from its seq. Also returns the version at
-/// which it was read.
-pub(super) async fn read_named(
-    scope: &Scope,
-    id: &ConversationId,
-    name: EventName,
-    options: ReadOptions,
-    query_for: impl FnOnce(u64) -> EventsQuery,
-) -> Result<(StoredEvent, u64), ApiError> {
     let (seq, found_at, options) = match name {
         EventName::Seq(seq) => (Some(seq), None, options),
         EventName::Id(event_id) => {
@@ -79,7 +62,7 @@ pub(super) async fn read_named(
             (seq, options.min_version, options)
         }
     };
-    let query = query_for(seq.ok_or(ApiError::NoSuchEvent)?);
+    let query = EventsQuery { with_versions, ..EventsQuery::only(seq.ok_or(ApiError::NoSuchEvent)?) };
     let page = scope.events(id, query, options).await?;
     check_generation(&page, found_at)?;
     let event = page.events.into_iter().next().ok_or(ApiError::NoSuchEvent)?;

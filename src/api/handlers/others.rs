@@ -8,7 +8,7 @@ use std::hash::Hash;
 
 use axum::extract::State;
 use axum::response::Response;
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use serde::Serialize;
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
@@ -19,7 +19,7 @@ use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::request::References;
-use crate::api::wire::response;
+use crate::api::wire::{names, response};
 use crate::conversation::ConversationId;
 use crate::formats::others::{Hit, Page, PageWriter, Place, Reference, Source, Stated, TOKENS_MAX, excerpts};
 use crate::formats::recall::has_words;
@@ -31,6 +31,7 @@ const TOKENS_MIN: u32 = 200;
 /// The limits of one expansion.
 const EXPANDED_HITS_MAX: usize = 4_096;
 const EXPANDED_TOKENS_MAX: u64 = 1_000_000;
+const FILTER_ADVICE: &str = "To narrow the scope, write metadata.KEY=VALUE in the query";
 
 #[derive(Default, Serialize, ToSchema)]
 struct OthersFound {
@@ -67,6 +68,7 @@ struct OthersExpanded {
 pub(crate) struct Filters {
     stated: Vec<Stated>,
     not_metadata: Vec<(String, String)>,
+    prefix: Option<String>,
 }
 
 pub(crate) struct SearchRequest {
@@ -91,8 +93,11 @@ pub(crate) async fn search(
     Id(id): Id,
     _: AcceptsJson,
     Params(SearchRequest { filters, max_tokens, wanted }): Params<SearchRequest>,
+    uri: Uri,
 ) -> Result<Response, ApiError> {
-    let outside = ApiError::Forbidden("The calling conversation does not have the metadata of the scope");
+    names::reject_unknown(uri.query(), FILTER_ADVICE)?;
+    let outside =
+        ApiError::Forbidden("The calling conversation does not have the scope's metadata and prefix");
     let others = filters.others_of(&scope, id).await?.ok_or(outside)?;
     let shards = scope.shards();
     let found = match wanted {
@@ -127,9 +132,11 @@ pub(crate) async fn expand(
     Id(id): Id,
     _: AcceptsJson,
     Params(filters): Params<Filters>,
+    uri: Uri,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let References { references: texts } = References::parse(&body.bytes)?;
+    names::reject_unknown(uri.query(), FILTER_ADVICE)?;
     let references = Vec::from_iter(texts.iter().map(|text| Reference::parse(text)));
     let first_read = references.len() - within_limits(&references);
     let hits = references[first_read..].iter().flatten().flat_map(|reference| reference.hits.clone());
@@ -189,10 +196,15 @@ impl Filters {
     /// Returns the scope to search. `None` if the calling chat is not in that scope itself, so that a wrong
     /// ID does not expose another user's history.
     async fn others_of(self, scope: &Scope, calling: ConversationId) -> Result<Option<Others>, ApiError> {
-        let Filters { stated, not_metadata } = self;
+        let Filters { stated, not_metadata, prefix } = self;
         let described = scope.shards().describe(&calling, ReadOptions::default()).await?;
         let described = described.ok_or(ApiError::NotFound)?;
-        let prefix = scope.principal.prefix().map(str::to_owned);
+        if prefix.as_ref().is_some_and(|prefix| !calling.as_str().starts_with(prefix)) {
+            return Ok(None);
+        }
+        // The calling chat has both prefixes, so the longer one implies the other.
+        let of_key = scope.principal.prefix().map(str::to_owned);
+        let prefix = prefix.into_iter().chain(of_key).max_by_key(String::len);
         let searcher = scope.principal.searcher((&prefix, &stated));
         let others = Others { calling, stated, not_metadata, prefix, searcher };
         Ok(Some(others).filter(|others| others.are_stated_in(&described)))
@@ -201,8 +213,8 @@ impl Filters {
 
 impl FromQuery for Filters {
     fn from_query(params: &Query<'_>) -> Result<Filters, ApiError> {
-        // This rejects a query that is not UTF-8, in which two users' names might decode alike.
-        params.text("metadata")?;
+        // Otherwise two users' names might decode alike.
+        params.check_utf8()?;
         let stated = params.prefixed("metadata").map(|(key, value)| {
             let why =
                 format!("metadata.{key} must be a value or a list of values, and none may be empty or null");
@@ -214,7 +226,8 @@ impl FromQuery for Filters {
             return Err(ApiError::InvalidRequest(why.into()));
         }
         let not_metadata = params.prefixed("not.metadata").map(|(key, value)| (key.into(), value.into()));
-        Ok(Filters { stated, not_metadata: not_metadata.collect() })
+        let prefix = params.text("prefix")?.map(str::to_owned);
+        Ok(Filters { stated, not_metadata: not_metadata.collect(), prefix })
     }
 }
 
@@ -290,5 +303,10 @@ fn with_scope(operation: OperationDraft) -> OperationDraft {
     let stated = "Required. Searches only chats with these values, each as `KEY=VALUE`. The calling chat must \
                   have them too.";
     let excluded = "Excludes chats that have one of these values, or an array that contains it.";
-    operation.id().query("metadata", Kind::Texts, stated).query("not.metadata", Kind::Texts, excluded)
+    let prefix = "Searches only chats whose IDs begin with this. The calling chat's ID must too.";
+    operation.id().query("metadata", Kind::Texts, stated).query("not.metadata", Kind::Texts, excluded).query(
+        "prefix",
+        Kind::Text,
+        prefix,
+    )
 }

@@ -41,7 +41,7 @@ pub(crate) async fn plan(
     _: AcceptsJson,
     Params(request): Params<PlanRequest>,
 ) -> Result<Response, ApiError> {
-    respond(&scope, &id, request, None, Model::default()).await
+    respond(&scope, &id, request, None, Model::default(), None).await
 }
 
 /// Plans a summary for windows that are read with the model call in the request body.
@@ -59,13 +59,14 @@ pub(crate) async fn plan_to_fit(
         format,
         described.token_budget,
         request.query.budget_tokens,
+        request.query.messages_only,
     )
     .await?;
     request.query.budget_tokens = Some(whole.budget_tokens);
     request.query.reserved_tokens = Some(whole.reserved_tokens);
     let rules = Model::of(model.as_deref(), whole.family).with_stated(whole.old_reasoning);
     request.query.reasoning = rules.binding;
-    respond(&scope, &id, request, model, rules).await
+    respond(&scope, &id, request, model, rules, format).await
 }
 
 async fn respond(
@@ -74,11 +75,13 @@ async fn respond(
     request: PlanRequest,
     model: Option<String>,
     rules: Model,
+    format: Option<Format>,
 ) -> Result<Response, ApiError> {
     let PlanRequest { query, estimator, converted, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
     let (is_alias, template) = (rules.is_unknown(), rules.template());
-    let asked = CompactionRead { query, estimator, model, is_alias, template, converted };
+    let format = format.map(|format| format.name().to_owned());
+    let asked = CompactionRead { query, estimator, model, is_alias, template, format, converted };
     let step = scope.shards().compaction(id, asked, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -117,6 +120,11 @@ fn compaction_doc(operation: OperationDraft) -> OperationDraft {
         )
         .query("budget_tokens", Kind::Number, "Plan for windows that are read with this budget.")
         .query(
+            "messages_only",
+            Kind::Flag,
+            "Plan for windows that are read with this flag. False by default.",
+        )
+        .query(
             "estimator",
             Kind::Text,
             "The token estimator for the text to summarise. The default is the node's estimator.",
@@ -148,6 +156,7 @@ impl FromQuery for PlanRequest {
             budget_tokens: params.number("budget_tokens", 0..=u64::MAX)?,
             keep_tokens: params.number("keep_tokens", 0..=u64::MAX)?,
             input_tokens: params.number("input_tokens", MIN_INPUT_TOKENS..=MAX_INPUT_TOKENS)?,
+            messages_only: params.flag("messages_only", false)?,
             ..CompactionQuery::default()
         };
         let estimator = params.text("estimator")?.map(str::parse).transpose();

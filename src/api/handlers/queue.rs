@@ -16,10 +16,8 @@ use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
 use crate::api::wire::writer::Writer;
 use crate::conversation::{
-    Action, ConversationId, EventId, Outcome, QueuePage, QueueRejection, QueueState, Queued, Rejection,
-    ReplyId, TakeQueued, Write, Written,
+    Action, ConversationId, Outcome, QueuePage, QueueState, Queued, ReplyId, TakeQueued, Write, Written,
 };
-use crate::formats::intake::event_id::id_digest;
 use crate::shards::{ReadOptions, StoredEvent};
 
 /// Messages were queued or withdrawn.
@@ -77,7 +75,7 @@ pub(crate) async fn read(
 ) -> Result<Response, ApiError> {
     let format = Query::new(uri.query()).format()?;
     let viewer = scope.viewer(&id, false);
-    let QueuePage { version, state, messages } =
+    let QueuePage { version, state, messages, losses } =
         scope.shards().queue(&id, options).await?.ok_or(ApiError::NotFound)?;
     let as_event = |Queued { number, queued_at_ms, message, .. }| StoredEvent {
         seq: number,
@@ -91,6 +89,9 @@ pub(crate) async fn read(
     json.raw(r#"{"version":"#).number(version);
     if let Some(state) = state {
         json.raw(r#","queue":"#).string(state.as_str());
+    }
+    if let Some(losses) = losses {
+        json.raw(r#","losses":"#).number(losses.into());
     }
     let visible = events.iter().filter_map(|event| viewer.event(event));
     json.raw(r#","messages":"#).list(visible, |json, message| _ = json.queued(format, &message));
@@ -168,32 +169,6 @@ pub(crate) async fn withdraw(
     let number = scope.param(uri.path(), "queued").unwrap_or_default();
     let number = whole_number("The number of a queued message", &number, 0..=u64::MAX)?;
     respond(StatusCode::OK, conditions.propose(&scope, &id, expected, Action::Withdraw { number }).await?)
-}
-
-/// Withdraws the queued messages with an ID, and advances `version`. Returns true if one has to stay, because
-/// it was queued together with other messages, which would be withdrawn with it.
-pub(super) async fn withdraw_by_id(
-    scope: &Scope,
-    id: &ConversationId,
-    event_id: &str,
-    version: &mut u64,
-) -> Result<bool, ApiError> {
-    let shards = scope.shards();
-    let Some(page) = shards.queue(id, ReadOptions::default()).await? else { return Ok(false) };
-    let has_id = |queued: &Queued| id_digest(&queued.message.body) == Some(EventId::digest(event_id));
-    let mut is_still_queued = false;
-    for append in page.messages.chunk_by(|one, next| one.number == next.number) {
-        if !append.iter().all(has_id) {
-            is_still_queued |= append.iter().any(has_id);
-            continue;
-        }
-        match shards.propose(id, Action::Withdraw { number: append[0].number }).await? {
-            Outcome::Queued { version: now, .. } => *version = now,
-            Outcome::Rejected(Rejection::Queue(QueueRejection::Joined)) => {}
-            other => return Err(ApiError::unexpected(other)),
-        }
-    }
-    Ok(is_still_queued)
 }
 
 pub(crate) fn withdraw_doc() -> Operation {

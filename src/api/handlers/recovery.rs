@@ -144,6 +144,23 @@ async fn failed(
     Ok(Recovery { retry, reason, overflow, ..Recovery::default() })
 }
 
+/// Reports an error in a piped stream, if it is an overflow. Other errors need a sender that retries.
+/// `receipt` and `error` are JSON.
+pub(crate) async fn record_if_overflow(
+    scope: &Scope,
+    id: &ConversationId,
+    receipt: &str,
+    error: &str,
+) -> Result<(), ApiError> {
+    let report = RecoveryReport::parse(format!(r#"{{"receipt":{receipt},"error":{error}}}"#).as_bytes())?;
+    if let Some(report) = report
+        && let CallStage::Failed(overflow @ Rejection::Overflow(_)) = report.stage
+    {
+        failed(scope, id, Preconditions::default(), report, overflow).await?;
+    }
+    Ok(())
+}
+
 async fn succeeded(
     scope: &Scope,
     id: &ConversationId,

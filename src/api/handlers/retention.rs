@@ -11,7 +11,7 @@ use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::request;
-use crate::conversation::{Action, Outcome, PROTOCOL_21, RetentionKeys};
+use crate::conversation::{Action, Outcome};
 
 pub(crate) async fn set(
     State(scope): State<Scope>,
@@ -20,11 +20,7 @@ pub(crate) async fn set(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (mut period, expected) = request::retention_period(&body.bytes)?;
-    // A daily job must neither fail during an upgrade, nor make it final.
-    if !scope.shards().requires_protocol(PROTOCOL_21) {
-        period.keys = RetentionKeys::default();
-    }
+    let (period, expected) = request::retention_period(&body.bytes)?;
     settled(&scope, &id, conditions.propose(&scope, &id, expected, Action::Retain(Some(period))).await?)
 }
 

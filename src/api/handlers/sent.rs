@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::log_pages::{PAGE_BYTES_MAX, PAGE_MAX};
-use super::one_event::{at_least, named};
+use super::one_event::named;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -22,7 +22,7 @@ use crate::formats::others::has_reference;
 use crate::formats::receipt::RequestReceipt;
 use crate::formats::receipt::manifest::{Recorded, StoredCall};
 use crate::formats::receipt::steps::last_call;
-use crate::shards::{EventsQuery, ReadOptions, SentPage, SentQuery, SentSummary, WindowMessage};
+use crate::shards::{EventsQuery, ReadOptions, SentPage, SentQuery, SentSummary, WindowMessage, at_least};
 
 /// A model's reply may span several messages, of which only one has the usage. This many messages on each
 /// side are searched for it.

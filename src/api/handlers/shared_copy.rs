@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 
-use super::one_event::at_least;
 use crate::api::body_parser::Counter;
 use crate::api::error::{ApiError, BATCH_SETTING};
 use crate::api::precondition::Preconditions;
@@ -17,7 +16,7 @@ use crate::conversation::{Action, ConversationId, Outcome, Put, Rejection, Write
 use crate::formats::json::{get_field, items};
 use crate::formats::receipt::without_request;
 use crate::formats::stored::approvals::{without_approvals, without_parts};
-use crate::shards::{EventsQuery, ReadOptions, Selection};
+use crate::shards::{EventsQuery, ReadOptions, Selection, at_least};
 
 /// Creates the copy, and returns the same outcomes as a `Put`.
 pub(super) async fn create(

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -16,7 +16,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::query::ForCopy;
 use crate::api::wire::request::{Compact, CompactOptions, Expected};
-use crate::api::wire::response;
+use crate::api::wire::{names, response};
 use crate::conversation::{
     Action, CompactRange, ConversationId, Guard, Harm, NewMessage, Outcome, Rejection, Relation,
     RelationKind, RoleKind, SummaryDraft, Written,
@@ -39,12 +39,14 @@ pub(crate) async fn compact(
     _: AcceptsJson,
     conditions: Preconditions,
     MessageBytes(one_bytes_max): MessageBytes,
-    Params(ForCopy(is_for_copy)): Params<ForCopy>,
+    (Params(ForCopy(is_for_copy)), uri): (Params<ForCopy>, Uri),
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
     let body = returned::with_files(&scope, &id, body, Purpose::Store).await?;
     let matched = conditions.expected_version(&scope, &id).await?;
-    let compaction = parse(&scope, &body, one_bytes_max, conditions, matched).await?;
+    let mut compaction = parse(&scope, &body, one_bytes_max, conditions, matched).await?;
+    names::reject_unknown(uri.query(), "The range is from_seq and to_seq, in the body")?;
+    compaction.spare_unanswered(&scope, &id).await?;
     compaction.check_task(&scope, &id).await?;
     // A copy of a log repeats its compactions as they were recorded.
     let removal = if is_for_copy { None } else { compaction.remove_versions(&scope, &id).await? };
@@ -99,8 +101,18 @@ async fn parse(
 }
 
 impl Compaction {
-    /// Fails if the message before the range was redacted since the summariser read it, because a summary
-    /// input quotes it as the task. The range itself is checked when the compaction is applied.
+    /// Ends a summary that names no end before the unanswered user messages, which may have arrived while it
+    /// was written. A request that names a version has seen them.
+    async fn spare_unanswered(&mut self, scope: &Scope, id: &ConversationId) -> Result<(), ApiError> {
+        let has_version = self.options.read_version.is_some() || self.expected != Expected::default();
+        if self.range.to.is_none() && !has_version && !self.replacement.is_empty() {
+            self.range.to = scope.shards().summary_end(id, self.range.from.unwrap_or(1)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the message before the range was redacted or removed since the summariser read it, because a
+    /// summary input quotes it as the task. The range itself is checked when the compaction is applied.
     async fn check_task(&self, scope: &Scope, id: &ConversationId) -> Result<(), ApiError> {
         let (Some(from_seq @ 2..), Some(mut version)) = (self.range.from, self.options.read_version) else {
             return Ok(());
@@ -111,7 +123,8 @@ impl Compaction {
             // An erasure makes the summary stale too, which the compaction itself reports.
             let Some(page) = page.filter(|page| page.first_version <= version) else { break };
             for change in &page.changes {
-                if matches!(change, StreamedVersion::Redacted { seq, .. } if seq + 1 == from_seq) {
+                if matches!(change, StreamedVersion::Redacted { seq, .. } | StreamedVersion::Compaction { to_seq: seq, removed: true, .. } if seq + 1 == from_seq)
+                {
                     return Err(ApiError::StaleSummary);
                 }
             }

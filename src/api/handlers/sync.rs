@@ -11,7 +11,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::one_event::at_least;
 use crate::api::body_parser::{Counter, NotParsed};
 use crate::api::error::body::Range;
 use crate::api::error::{ApiError, MovedOn};
@@ -27,7 +26,7 @@ use crate::conversation::{
     Action, ConversationId, IfReplying, Outcome, Rejection, ReplyId, TakeQueued, Write, Written,
 };
 use crate::formats::sync;
-use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError};
+use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError, at_least};
 
 /// How often to compare again because another write came first.
 const ATTEMPTS_MAX: usize = 8;

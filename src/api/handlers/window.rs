@@ -14,7 +14,7 @@ use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
 use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::windows::{self, Delta, Instructions, WholeRequest, WindowParams, WindowResponse};
+use crate::api::windows::{self, Delta, WholeRequest, WindowParams, WindowResponse};
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
@@ -25,7 +25,7 @@ use crate::formats::fallback::{Probing, Retry};
 use crate::formats::family::{Model, NAME_BYTES_MAX, OldReasoning};
 use crate::formats::receipt::unread::Truncation;
 use crate::formats::reduce::converted::ConvertedTools;
-use crate::formats::request::{CacheTtl, Target};
+use crate::formats::request::{CacheTtl, Instructions, InvalidInstructions, Target};
 use crate::logging::Retried;
 use crate::shards::ReadOptions;
 
@@ -114,6 +114,12 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             "budget_tokens",
             Kind::Number,
             "The window's maximum size in tokens. The default is the conversation's budget.",
+        )
+        .query(
+            "messages_only",
+            Kind::Flag,
+            "For a caller that does not know the model's context: reported usage takes none of the budget, \
+             and the newest user message is not shortened. False by default.",
         )
         .query(
             "reserved_tokens",
@@ -258,6 +264,7 @@ impl WindowRequest {
                 .or(names.then_some(1)),
             reasoning: None,
             kept_cut: None,
+            messages_only: params.flag("messages_only", false)?,
             names_recall: params.flag("recall", false)?,
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
@@ -305,6 +312,12 @@ impl WindowRequest {
         })
     }
 
+    /// The newest version that the conversation must have for this window, with the parameter that names it.
+    pub(crate) fn required_version(&self) -> Option<(u64, &'static str)> {
+        let at_version = self.window.query.at_version.map(|version| (version, "at_version"));
+        at_version.max(self.window.options.min_version.map(|version| (version, "min_version")))
+    }
+
     /// Describes the conversation as freshly as the request asks.
     pub(crate) async fn describe(&self, scope: &Scope, id: &ConversationId) -> Result<Description, ApiError> {
         let described = scope.shards().describe(id, self.window.options).await?.ok_or(ApiError::NotFound)?;
@@ -322,9 +335,10 @@ impl WindowRequest {
     ) -> Result<Option<u64>, ApiError> {
         let window = &mut self.window;
         let format = window.target.map(|target| target.format);
-        let asked = window.query.budget_tokens;
+        let WindowQuery { budget_tokens: asked, messages_only, .. } = window.query;
+        let parser = &scope.app.body_parser;
         let (whole, model) =
-            WholeRequest::read(&scope.app.body_parser, call, format, token_budget, asked).await?;
+            WholeRequest::read(parser, call, format, token_budget, asked, messages_only).await?;
         window.query.budget_tokens = Some(whole.budget_tokens);
         window.query.reserved_tokens = Some(whole.reserved_tokens);
         if let Some(posted) = whole.preamble {
@@ -336,7 +350,9 @@ impl WindowRequest {
         window.whole = Some(whole);
         self.model = model.or(self.model.take());
         if let Some(format) = format.filter(|_| self.with_instructions) {
-            self.instructions = Instructions::of(&call.bytes, format)?;
+            self.instructions = Instructions::of(&call.bytes, format).map_err(|InvalidInstructions| {
+                must_be("instructions", "a string, or a list of the provider's blocks")
+            })?;
         }
         Ok(whole.context_tokens)
     }
@@ -373,7 +389,7 @@ impl WindowRequest {
         }
         let Some(instructions) = &self.instructions else { return Ok(rendered) };
         let is_auto = Policy::parse(described.policy.clone()).is_ok_and(|policy| policy.auto().is_some());
-        Ok(instructions.add_to(rendered, is_auto))
+        Ok(rendered.edited(|window| instructions.edit(window, is_auto)))
     }
 
     /// The body of the response, without what `delta` says that the client has.

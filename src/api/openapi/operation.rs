@@ -318,8 +318,9 @@ fn scalar(kind: Kind) -> Schema {
     let schema: Value = match kind {
         Kind::Text => json!({"type": "string"}),
         Kind::OneOf(words) => json!({"type": "string", "enum": words}),
+        // The pattern omits the control characters above ASCII: Ruby and PHP would read their codes as bytes.
         Kind::Id => json!({"type": "string", "minLength": 1, "maxLength": MAX_ID_BYTES,
-                           "pattern": r"^[^\x00-\x1f\x7f-\x9f]+$"}),
+                           "pattern": r"^[^\x00-\x1f\x7f]+$"}),
         Kind::Number => json!({"type": "integer", "format": "int64", "minimum": 0}),
         Kind::Within(least, most) => {
             json!({"type": "integer", "format": "int32", "minimum": least, "maximum": most})

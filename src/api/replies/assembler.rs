@@ -24,7 +24,7 @@ impl Assembler for MessageAssembler {
     fn assemble(&self, reply: &ClosedReply) -> Finished {
         let format = format_named(&reply.format);
         let mut status = reply.status;
-        let assembly = Assembly {
+        let mut assembly = Assembly {
             format,
             id: reply.id.as_str(),
             interrupted: (status != ReplyStatus::Completed).then(|| status.as_str()),
@@ -34,7 +34,20 @@ impl Assembler for MessageAssembler {
             max_messages: BATCH_MAX,
         };
         let chunks = reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok());
-        let assembled = assembly.of(with_receipt_in_place(chunks.collect()));
+        let chunks = with_receipt_in_place(chunks.collect());
+        let attempts_left = reply.attempts_left.filter(|_| status == ReplyStatus::Abandoned);
+        let assembled = match attempts_left {
+            // The worker was lost after the model had finished, so another attempt would answer twice.
+            Some(_) if assembly.is_complete(chunks.iter().copied()) => {
+                status = ReplyStatus::Completed;
+                assembly.interrupted = None;
+                assembly.of(chunks)
+            }
+            // Not every model can continue half a text. What stays is not marked as interrupted, so that
+            // its calls still await their results.
+            Some(1..) => Assembly { interrupted: None, ..assembly }.of_finished(chunks),
+            Some(0) | None => assembly.of(chunks),
+        };
         // A writer that relays chunks need not notice that its stream reported an error or broke off.
         if status == ReplyStatus::Completed && assembled.progress != Progress::Complete {
             status = ReplyStatus::Failed;

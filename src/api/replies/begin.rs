@@ -35,7 +35,8 @@ use crate::api::wire::request::Begin;
 use crate::api::wire::response;
 use crate::api::wire::writer::Writer;
 use crate::conversation::{
-    BeginReply, ConversationId, DEFAULT_TOKEN_BUDGET, EndReply, Guard, Policy, Put, ReplyInfo, Write,
+    BeginReply, ConversationId, DEFAULT_TOKEN_BUDGET, EndReply, Guard, IfReplying, PROTOCOL_22, Policy, Put,
+    ReplyInfo, Write,
 };
 use crate::formats::json::get_field;
 use crate::formats::reply::{ReplyFormat, Signal, rebuilding_chunks};
@@ -88,6 +89,7 @@ pub(crate) async fn begin(
         estimator,
         metadata,
         idle_seconds,
+        rescue,
         continues,
         take_over,
         restart,
@@ -96,21 +98,42 @@ pub(crate) async fn begin(
         mut write,
         call,
     } = parse(&scope, &id, body, one_bytes_max).await?;
+    let new_events = write.as_ref().map_or(0, |write| write.messages.len() as u64);
+    if let Some(write) = &mut write {
+        // A user message begins a new turn, which a restore must find and which has lost no worker yet.
+        write.due = rescue.is_some() && write.begins_turn();
+    }
     let create = write.as_mut().and_then(|write| write.create.as_mut());
     let conditions = if create.is_some() { conditions.unless_misleading(&id) } else { conditions };
     let guard = conditions.with_if_replying(if_replying)?.guard(expected)?;
+    if rescue.is_some() && guard.if_replying == IfReplying::Proceed {
+        return Err(ApiError::InvalidRequest("attempts excludes if_replying: proceed".into()));
+    }
     scope.fence(&id, expected.transcript);
     let window = match call {
         Some(call) => Some(window_for(&scope, &id, &call, format, create).await?),
         None => None,
     };
+    if let Some(required) = window.as_ref().and_then(WindowRequest::required_version) {
+        check_reached(&scope, &id, required, new_events).await?;
+    }
     let chunks = match continues {
         Some(seq) => rebuilt(&scope, &id, seq).await?,
         None => Vec::new(),
     };
     let format = format.name().to_owned();
-    let begin =
-        BeginReply { reply, format, estimator, metadata, idle_seconds, continues, chunks, take_over, write };
+    let begin = BeginReply {
+        reply,
+        format,
+        estimator,
+        metadata,
+        idle_seconds,
+        continues,
+        chunks,
+        take_over,
+        write,
+        rescue,
+    };
     let begun = scope.shards().begin_reply(&id, guard, begin).await;
     let (code, reply, mut begun) =
         match begun.map_err(|error| precondition::not_created(&id, error.into()))? {
@@ -140,15 +163,18 @@ pub(crate) async fn begin(
                 (StatusCode::CREATED, reply, begun.unwrap_or_default())
             }
         };
-    begun.writer = Some(Writer::of(&reply).to_string());
+    begun.writer = Some(writer_of(&scope, &reply).to_string());
     begun.next = reply.next;
     let Some(window) = window else { return Ok(response::json(code, &begun)) };
     // The window has the version, and must be of the conversation that was written.
     scope.fence(&id, begun.version.take());
     match with_request(&scope, &id, &window, code, &begun).await {
         Err(error) if error.status().is_client_error() && error.status() != StatusCode::TOO_MANY_REQUESTS => {
-            end_unanswered(&scope, &id, &reply, &error).await?;
-            Err(error)
+            let version = end_unanswered(&scope, &id, &reply, &error).await?.end.map(|end| end.version);
+            Err(match error {
+                ApiError::AwaitingResults { ids, .. } => ApiError::AwaitingResults { ids, version },
+                error => error,
+            })
         }
         response => response,
     }
@@ -164,6 +190,16 @@ pub(crate) fn begin_doc() -> Operation {
         .responds(200, "Taken over, or begun before.", body::<ReplyBegun>())
         .responds(201, "Begun.", body::<ReplyBegun>())
         .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+/// The writer may use any node, and older nodes cannot read its `start`.
+fn writer_of(scope: &Scope, reply: &ReplyInfo) -> Writer {
+    let writer = Writer::of(reply);
+    if writer.start == 0 || scope.shards().all_speak(PROTOCOL_22) {
+        writer
+    } else {
+        Writer { start: 0, ..writer }
+    }
 }
 
 async fn parse(
@@ -214,6 +250,21 @@ async fn window_for(
     Ok(window)
 }
 
+/// Rejects a call that names a version which the conversation will not have after the begin's `new_events`.
+async fn check_reached(
+    scope: &Scope,
+    id: &ConversationId,
+    (version, name): (u64, &str),
+    new_events: u64,
+) -> Result<(), ApiError> {
+    let current = scope.shards().version(id, ReadOptions::default()).await?.unwrap_or(0);
+    if version > current + new_events {
+        let message = format!("call.{name} is {version}, but the conversation is at version {current}");
+        return Err(ApiError::InvalidRequest(message));
+    }
+    Ok(())
+}
+
 /// Responds with the fields of `begun` and those of the window.
 async fn with_request(
     scope: &Scope,
@@ -237,13 +288,12 @@ async fn end_unanswered(
     id: &ConversationId,
     reply: &ReplyInfo,
     why: &ApiError,
-) -> Result<(), ApiError> {
-    let failed = !matches!(why, ApiError::AwaitingResults(_));
+) -> Result<ReplyInfo, ApiError> {
+    let failed = !matches!(why, ApiError::AwaitingResults { .. });
     let error = error_signal(&json!({"code": why.code(), "message": why.message()}).to_string());
     let note = failed.then(|| report_of_failure(Some(&error)).into());
     let end = EndReply { writer: reply.writer, next: None, failed, events: Some(Write::default()), note };
-    scope.shards().end_reply(id, &reply.id, Guard::default(), end).await?;
-    Ok(())
+    Ok(scope.shards().end_reply(id, &reply.id, Guard::default(), end).await?)
 }
 
 /// Returns the chunks that rebuild a continued message, for readers that do not have the message.

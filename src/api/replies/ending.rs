@@ -37,6 +37,10 @@ impl Ending {
         operation.query("receipt", Kind::Text, receipt).query("messages", Kind::Flag, messages)
     }
 
+    pub(super) fn receipt(&self) -> Option<&str> {
+        self.receipt.as_deref()
+    }
+
     /// The chunk that records the receipt.
     pub(super) fn receipt_chunk(&self) -> Option<String> {
         self.receipt.as_deref().map(|json| Signal::Receipt(json).to_chunk())

@@ -34,10 +34,10 @@ impl EventReader {
                 self.line.extend_from_slice(std::mem::take(bytes));
                 break;
             };
-            self.line.extend_from_slice(&bytes[..end]);
+            let last_piece = &bytes[..end];
             self.is_after_cr = bytes[end] == b'\r';
             *bytes = &bytes[end + 1..];
-            if let Some(event) = self.end_line() {
+            if let Some(event) = self.end_line(last_piece) {
                 return Some(event);
             }
         }
@@ -46,7 +46,7 @@ impl EventReader {
 
     /// Returns the event that was unfinished when the stream ended. Some providers omit the final blank line.
     pub(super) fn finish(&mut self) -> Option<Event> {
-        self.end_line().or_else(|| self.end_line())
+        self.end_line(&[]).or_else(|| self.end_line(&[]))
     }
 
     /// The bytes of the unfinished event.
@@ -54,9 +54,16 @@ impl EventReader {
         self.line.len() + self.event.data.len()
     }
 
-    fn end_line(&mut self) -> Option<Event> {
-        let line = std::mem::take(&mut self.line);
-        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
+    fn end_line(&mut self, last_piece: &[u8]) -> Option<Event> {
+        // Most lines arrive in one piece, and need no copy.
+        let mut begun = std::mem::take(&mut self.line);
+        let line = if begun.is_empty() {
+            last_piece
+        } else {
+            begun.extend_from_slice(last_piece);
+            &begun
+        };
+        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
         if line.is_empty() {
             let mut event = std::mem::take(&mut self.event);
             return event.data.pop().map(|_| event);
@@ -66,6 +73,7 @@ impl EventReader {
         let value = value.strip_prefix(b" ").unwrap_or(value);
         match name {
             b"data" => {
+                self.event.data.reserve(value.len() + 1);
                 self.event.data.extend_from_slice(value);
                 self.event.data.push(b'\n');
             }

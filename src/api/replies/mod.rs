@@ -7,6 +7,7 @@
 
 mod assembler;
 pub(super) mod begin;
+mod call;
 mod ending;
 mod event_stream;
 mod lens;

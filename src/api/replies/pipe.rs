@@ -3,6 +3,9 @@
 //! The pipe acts like a client that writes batches: it keeps one write in flight, collects the next batch
 //! meanwhile, and sends heartbeats. It also retries, because its sender cannot. If writes fall behind, it
 //! stops reading, which applies backpressure to the sender.
+//!
+//! The same body always becomes the same chunks with the same numbers. So a sender that has kept the body can
+//! repeat a broken pipe at any node.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -19,10 +22,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::assembler::error_signal;
+use super::call::Call;
 use super::ending::Ending;
 use super::event_stream::{Event, EventReader};
 use super::{RETRY_PAUSE, find, read, write};
 use crate::api::error::ApiError;
+use crate::api::handlers::recovery;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::body::require_no_encoding;
 use crate::api::wire::media_type;
@@ -45,6 +50,8 @@ const LINGER: Duration = Duration::from_millis(200);
 /// The error of a reply whose body had no events, and no error of its own.
 const NOT_A_STREAM: &str =
     "The piped body is not an event stream: ask the provider for one, with \"stream\": true or alt=sse";
+/// The error of a reply whose body was not text.
+const BINARY: &str = "The piped body is binary, not an event stream: decompress it, or decode its frames";
 
 /// Whether a request to write chunks is a pipe.
 pub(super) fn is_pipe(request: &Request) -> bool {
@@ -56,14 +63,17 @@ pub(super) async fn pipe(
     id: ConversationId,
     reply: &ReplyId,
     writer: Writer,
-    from: u64,
+    from: Option<u64>,
     ending: Ending,
     request: Request,
 ) -> Result<Response, ApiError> {
     require_no_encoding(request.headers())?;
     let permit = StreamPermit::to_write_reply(&scope)?;
     let reply = find(&scope, &id, reply).await?;
-    if Writer::of(&reply) != writer {
+    // Without `from`, the body is a new model call, which replaces what an earlier writer left unfinished.
+    let restarts = from.is_none() && writer.start > 0 && reply.writer != reply.begun;
+    let from = from.unwrap_or(writer.start);
+    if (Writer { start: writer.start, ..Writer::of(&reply) }) != writer {
         return Err(ApiError::TakenOver);
     } else if reply.status != ReplyStatus::Open {
         return Err(ApiError::ReplyEnded(reply.status));
@@ -71,7 +81,8 @@ pub(super) async fn pipe(
         return Err(ApiError::ChunkGap { next: reply.next });
     }
     let pipe = Pipe { scope, id, reply, writer };
-    let mut inlet = Inlet::new(request.into_body(), writer.format, ending.receipt_chunk());
+    let mut inlet = Inlet::new(request.into_body(), writer.format, &ending);
+    inlet.batch.extend(restarts.then(|| Signal::Restart.to_chunk().into()));
     // Run in a separate task, so that received chunks are written even if the sender disconnects.
     let piped = tokio::spawn(async move {
         let _permit = permit;
@@ -116,7 +127,13 @@ impl Pipe {
             Err(ApiError::ReplyEnded(_)) => return read::ended(&self.scope, id, &self.reply).await,
             written => written?,
         };
-        let error = inlet.error().map(|json| error_signal(&json));
+        let error = inlet.error();
+        if let Some((receipt, error)) = inlet.call.rejection(error.as_deref()) {
+            // Before the end, so that the next turn cannot read the same request. The reply must end even if
+            // this fails.
+            let _ = self.retried(|| recovery::record_if_overflow(&self.scope, id, receipt, error)).await;
+        }
+        let error = error.map(|json| error_signal(&json));
         let failed = error.is_some();
         let note = error.or(inlet.is_done.then(|| Signal::Done.to_chunk())).map(Bytes::from);
         let writer = self.writer.number;
@@ -193,6 +210,7 @@ struct Inlet {
     has_events: bool,
     /// The last event was `[DONE]`.
     is_done: bool,
+    call: Call,
     state: State,
     batch: Vec<Bytes>,
     batch_bytes: usize,
@@ -210,15 +228,16 @@ enum State {
 }
 
 impl Inlet {
-    fn new(body: Body, format: ReplyFormat, receipt: Option<String>) -> Inlet {
+    fn new(body: Body, format: ReplyFormat, ending: &Ending) -> Inlet {
         Inlet {
             body,
             events: EventReader::default(),
             format,
-            receipt,
+            receipt: ending.receipt_chunk(),
             error_event: None,
             has_events: false,
             is_done: false,
+            call: Call::new(ending.receipt()),
             state: State::Open,
             batch: Vec::new(),
             batch_bytes: 0,
@@ -276,6 +295,7 @@ impl Inlet {
         if chunk.len() > scope.app.limits.body_bytes {
             return Err(chunk_too_large(scope.app.limits.body_bytes));
         }
+        self.call.see(&chunk, self.format);
         self.batch_bytes += chunk.len();
         self.batch.extend(self.receipt.take().into_iter().chain([chunk]).map(Bytes::from));
         Ok(())
@@ -290,6 +310,9 @@ impl Inlet {
         match json_of(stray) {
             Some(json) if is_error_body(json) => Some(json.to_owned()),
             _ if self.has_events || stray.is_empty() => None,
+            _ if stray.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace()) => {
+                Some(string_of(BINARY.as_bytes()))
+            }
             // JSON that is no error: a non-streaming response, or Gemini's list of chunks.
             _ if stray.starts_with(b"{") || stray.starts_with(b"[") => {
                 Some(string_of(NOT_A_STREAM.as_bytes()))

@@ -21,6 +21,7 @@ use super::lens::{Focus, Lens};
 use super::{CURRENT, ReplyName, find, read};
 use crate::api::error::ApiError;
 use crate::api::extract::Id;
+use crate::api::log_detail::Detail;
 use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::response_budget::StreamMemory;
@@ -61,7 +62,8 @@ pub(crate) async fn open(
     };
     let is_spent = |reply: &ReplyInfo| resumed.is_some() && reply.end.is_some() && from >= reply.next;
     let Some(reply) = reply.filter(|reply| !is_spent(reply)) else {
-        return Ok(StatusCode::NO_CONTENT.into_response());
+        // An erased conversation has no current reply either.
+        return Ok(Detail::Unchecked.on(StatusCode::NO_CONTENT.into_response()));
     };
     if !reply.has_chunks || is_hidden(&scope, &id, &reply).await? {
         return Err(ApiError::NoSuchReply);

@@ -56,7 +56,7 @@ pub(crate) async fn chunks(
     let from = query.number("from", 0..=i64::MAX as u64)?;
     if pipe::is_pipe(&request) {
         let ending = Ending::from_query(&query)?;
-        return Box::pin(pipe::pipe(scope, id, &reply, writer, from.unwrap_or(0), ending, request)).await;
+        return Box::pin(pipe::pipe(scope, id, &reply, writer, from, ending, request)).await;
     }
     let _permit = StreamPermit::to_write_reply(&scope)?;
     let BatchBody(body) = BatchBody::from_request(request, &scope).await?;
@@ -81,7 +81,8 @@ pub(crate) fn chunks_doc() -> Operation {
         .query(
             "from",
             Kind::Number,
-            "The number of the first chunk. Required, except for a pipe or a heartbeat.",
+            "The number of the first chunk. Required, except for a heartbeat, and for a pipe, which starts at the \
+             `next` of its begin.",
         )
         .takes(body::<schema::Chunks>(), true)
         .responds(200, "Committed. A pipe gets the outcome instead, as from `/end`.", body::<ChunksWritten>())

@@ -18,10 +18,11 @@ use http::{HeaderValue, Method, header};
 use http_body::Body as _;
 
 use super::access::{Principal, Right};
-use super::error::ApiError;
+use super::error::{ApiError, BODY_SETTING};
 use super::openapi::Operation;
 use super::precondition;
 use super::scope::{AppState, Scope};
+use super::wire::names;
 use super::wire::template::Template;
 use crate::config::Config;
 
@@ -36,6 +37,10 @@ pub(super) struct Route {
     pub class: Class,
     /// `None` if the route is not in the API document.
     pub doc: Option<fn() -> Operation>,
+    /// The [narrowing names](names::NARROWING) that the handler honours in the query, apart from `since`.
+    narrowed_by: &'static [&'static str],
+    /// Whether the handler reads the request's body.
+    reads_body: bool,
     handler: Box<dyn Fn(Request, Scope) -> BoxFuture<'static, Response> + Send + Sync>,
 }
 
@@ -62,7 +67,8 @@ where
 {
     let handler = Box::new(move |request, scope| handler.clone().call(request, scope));
     let template = Template(path);
-    Route { method, template, right, class, doc: None, handler }
+    let reads_body = method != Method::GET;
+    Route { method, template, right, class, doc: None, narrowed_by: &[], reads_body, handler }
 }
 
 impl Route {
@@ -70,9 +76,37 @@ impl Route {
         Route { doc: Some(doc), ..self }
     }
 
+    fn honours(self, narrowed_by: &'static [&'static str]) -> Route {
+        Route { narrowed_by, ..self }
+    }
+
+    fn without_body(self) -> Route {
+        Route { reads_body: false, ..self }
+    }
+
     /// The path with `{parameters}`.
     pub(super) fn path(&self) -> &'static str {
         self.template.0
+    }
+
+    /// Rejects a request with a narrowing name that the handler would not see. Public routes have nothing to
+    /// narrow, and must not make the node receive a stranger's body.
+    async fn check_names(&self, request: &mut Request, app: &AppState) -> Result<(), ApiError> {
+        if self.right == Right::Public {
+            return Ok(());
+        }
+        names::check_query(request.uri().query().unwrap_or_default(), |name| match name {
+            "since" => self.path().starts_with("/v1/conversations/"),
+            name => self.narrowed_by.contains(&name),
+        })?;
+        if self.reads_body || request.body().is_end_stream() {
+            return Ok(());
+        }
+        let body = std::mem::take(request.body_mut());
+        let received =
+            app.bodies.receive_any(request.headers(), body, app.limits.body_bytes, Some(BODY_SETTING));
+        // Boxed, so that this rarely needed future does not enlarge the future of every request.
+        names::check_body(&Box::pin(received).await?.bytes, |_| false)
     }
 }
 
@@ -138,8 +172,16 @@ impl<'r> Found<'r> {
     }
 
     /// Runs the handler of an admitted request.
-    pub(super) async fn call(self, request: Request, app: &Arc<AppState>, principal: Principal) -> Response {
+    pub(super) async fn call(
+        self,
+        mut request: Request,
+        app: &Arc<AppState>,
+        principal: Principal,
+    ) -> Response {
         let Some(route) = self.route else { return self.no_route(request.uri().path()) };
+        if let Err(error) = route.check_names(&mut request, app).await {
+            return error.into_response();
+        }
         let is_head = request.method() == Method::HEAD;
         let mut scope = Scope { app: app.clone(), template: route.template, principal, fenced: None };
         if let Err(error) = precondition::fence(&mut scope, request.uri(), route.right == Right::Write) {

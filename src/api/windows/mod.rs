@@ -48,7 +48,6 @@
 mod cache;
 mod delta;
 mod fallback;
-mod instructions;
 mod manifest;
 mod response;
 mod whole_request;
@@ -58,7 +57,6 @@ use std::mem;
 use self::cache::Budget;
 pub(crate) use self::cache::WindowCache;
 pub(crate) use self::delta::Delta;
-pub(crate) use self::instructions::Instructions;
 pub(crate) use self::response::WindowResponse;
 pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
@@ -176,6 +174,7 @@ async fn read(
         model: asked.model.clone(),
         is_alias: params.model.is_unknown(),
         template: params.model.template(),
+        format: params.target.map(|target| target.format.name().to_owned()),
     };
     let window = match params.options.consistency {
         // The leader has just confirmed `version`. A state with that version has every write that was
@@ -259,7 +258,7 @@ fn shown(window: &Window) -> Vec<Shown<'_>> {
 
 fn unready(unready: request::Unready) -> ApiError {
     match unready {
-        request::Unready::AwaitingResults { ids } => ApiError::AwaitingResults(ids),
+        request::Unready::AwaitingResults { ids } => ApiError::AwaitingResults { ids, version: None },
         damaged @ request::Unready::Damaged { .. } => ApiError::Internal(damaged.to_string()),
         other => ApiError::NothingToAnswer(other.to_string()),
     }

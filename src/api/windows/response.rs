@@ -114,9 +114,10 @@ impl WindowResponse {
 
     /// Replaces a range of the JSON that lies outside all sections. `edit` gets the JSON with a number in
     /// place of each section's entries, so an edit costs the same however long the window is.
-    pub(super) fn edited(self, edit: impl FnOnce(&str) -> (Range<usize>, String)) -> WindowResponse {
+    pub(crate) fn edited(self, edit: impl FnOnce(&str) -> (Range<usize>, String)) -> WindowResponse {
         const PLACEHOLDER: &str = "0";
-        let (mut range, with) = edit(&String::from_utf8_lossy(&self.with_sections_as(PLACEHOLDER)));
+        let json = self.with_sections_as(PLACEHOLDER);
+        let (mut range, with) = edit(simdutf8::basic::from_utf8(&json).expect("a response is JSON"));
         let mut buffers = self.buffers.to_vec();
         let mut sections = self.sections.iter().peekable();
         for buffer in &mut buffers {

@@ -5,6 +5,7 @@ use crate::api::body_parser::{BodyParser, Counter};
 use crate::api::error::ApiError;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::ModelCall;
+use crate::conversation::DEFAULT_TOKEN_BUDGET;
 use crate::formats::Format;
 use crate::formats::family::{Model, OldReasoning};
 use crate::formats::json::items;
@@ -42,12 +43,15 @@ impl WholeRequest {
     /// Parses the model call in `body` and counts its tokens. If the call states no context size, it is
     /// `asked`, or else the conversation's `budget`. The window's budget never exceeds `asked`. Also returns
     /// the model's name.
+    ///
+    /// The default budget is no model's context size. So with `messages_only`, the window gets all of it.
     pub(crate) async fn read(
         parser: &BodyParser,
         body: &Received,
         format: Option<Format>,
         budget: u64,
         asked: Option<u64>,
+        messages_only: bool,
     ) -> Result<(WholeRequest, Option<String>), ApiError> {
         let read = move |bytes: &[u8], counter: &Counter<'_>| {
             let of_node = counter.may_count(bytes.len())?;
@@ -58,8 +62,12 @@ impl WholeRequest {
             let context = call.context_tokens.or(asked).unwrap_or(budget);
             let output = call.output_tokens.unwrap_or(default_output(context));
             let margin = margin(context);
-            let budget_tokens =
-                [output, reserved_tokens, margin].into_iter().fold(context, u64::saturating_sub);
+            let is_chosen = call.context_tokens.or(asked).is_some() || budget != DEFAULT_TOKEN_BUDGET;
+            let budget_tokens = if messages_only && !is_chosen {
+                budget
+            } else {
+                [output, reserved_tokens, margin].into_iter().fold(context, u64::saturating_sub)
+            };
             if budget_tokens == 0 {
                 let message = format!(
                     "A context of {context} tokens leaves no room for messages: the output takes {output}, \

@@ -4,8 +4,8 @@
 //! `*` and two hexadecimal digits.
 //!
 //! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart. In
-//! the rare id that starts the same way, the dot is escaped. In creation order, the id has a prefix that no
-//! encoded id has.
+//! the rare id that starts the same way, the dot is escaped. In creation order and in the order `oldest`, the
+//! id has a prefix that no encoded id has.
 //!
 //! The cursor of a search has three numbers before that, which say where it stopped inside the next
 //! conversation.
@@ -20,6 +20,7 @@ use crate::shards::{ListOrder, ListPosition, Resume};
 /// Begins an encoded byte.
 const ESCAPE: char = '*';
 const BY_CREATION: &str = "*~";
+const BY_AGE: &str = "*_";
 
 const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'~').remove(b'@').remove(b'-');
@@ -34,6 +35,7 @@ pub(crate) fn after(order: ListOrder, position: &ListPosition) -> String {
         ListOrder::Id => id,
         ListOrder::Updated => format!("{:0TIME_DIGITS$}.{id}", position.time_ms()),
         ListOrder::Created => format!("{:0TIME_DIGITS$}.{BY_CREATION}{id}", position.time_ms()),
+        ListOrder::Oldest => format!("{:0TIME_DIGITS$}.{BY_AGE}{id}", position.time_ms()),
     }
 }
 
@@ -49,6 +51,7 @@ pub(crate) fn parse(order: ListOrder, cursor: &str) -> Option<ListPosition> {
         (ListOrder::Id, None) => ("0", cursor),
         (ListOrder::Updated, padded) => padded?,
         (ListOrder::Created, padded) => (padded?.0, padded?.1.strip_prefix(BY_CREATION)?),
+        (ListOrder::Oldest, padded) => (padded?.0, padded?.1.strip_prefix(BY_AGE)?),
     };
     Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
 }

@@ -4,14 +4,16 @@
 //! ignored, and listed in the `Fastpaca-Ignored` header of a successful response.
 //!
 //! An unknown name is rejected instead where ignoring it does harm:
-//! - In the query of a listing with a key, where a misspelt filter would list every user's conversations.
-//! - In a `DELETE`, which would erase more or less than was meant.
-//! - `owned_by` or a camelCase expiry in a body, because the caller relies on a check or an erasure.
+//! - A name of [`NARROWING`] or a camelCase expiry, on any route, because the caller relies on it.
+//! - In the query of a listing with a key, and in recall across chats, where a misspelt filter would show
+//!   other users' conversations.
+//! - In a `DELETE` or a compaction, which would remove more or less than was meant.
 //!
 //! Even there, a field that is `null` is ignored, and so are the names of [`is_harmless`].
 //!
 //! The parsers record the names that they use in a task-local value, so no separate list of names has to be
-//! maintained.
+//! maintained. Only a query is checked before its handler runs, so the table of routes says which names of
+//! [`NARROWING`] each query may have.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -24,6 +26,22 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Vis
 use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::Value;
 use serde_json::value::RawValue;
+
+use crate::api::error::ApiError;
+use crate::formats::json::fields_of;
+
+/// The names that narrow a request, or make it conditional. A route either honours or rejects each of them.
+pub const NARROWING: [&str; 9] = [
+    "owned_by",
+    "since",
+    "if_version",
+    "if_transcript",
+    "if_replying",
+    "read_version",
+    "at_version",
+    "from_seq",
+    "to_seq",
+];
 
 pub(crate) const IGNORED: HeaderName = HeaderName::from_static("fastpaca-ignored");
 
@@ -40,6 +58,8 @@ pub(crate) struct Notes {
     /// One bit for each of the first parameters of the query. It is set once the parameter is read.
     read_parameters: u64,
     ignored_fields: Vec<String>,
+    /// The first field of the body that is unknown, and neither `null` nor harmless.
+    unknown_field: Option<String>,
 }
 
 tokio::task_local! {
@@ -78,6 +98,7 @@ impl Notes {
 
     pub(crate) fn adopt(self) {
         self.ignored_fields.iter().for_each(|name| note_ignored(name));
+        self.unknown_field.iter().for_each(|name| note_unknown(name));
     }
 
     /// The names of the parameters that were not read so far.
@@ -103,24 +124,71 @@ pub(crate) fn unknown_parameter(query: Option<&str>) -> Option<String> {
     Some(beginning(&unknown).to_owned())
 }
 
+/// Rejects a request that has any unknown parameter or field. Call it once its query and body have been read.
+pub(crate) fn reject_unknown(query: Option<&str>, advice: &str) -> Result<(), ApiError> {
+    let in_body = || NOTES.try_with(|notes| notes.borrow().unknown_field.clone()).ok().flatten();
+    match unknown_parameter(query).or_else(in_body) {
+        Some(name) => Err(ApiError::InvalidRequest(format!("This request does not take {name:?}. {advice}"))),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a query that has a name which must not be ignored, unless the route `honours` that name.
+pub(crate) fn check_query(query: &str, honours: impl Fn(&str) -> bool) -> Result<(), ApiError> {
+    for (given, _) in form_urlencoded::parse(query.as_bytes()) {
+        // An object becomes `owned_by.user=42` or `owned_by[user]=42` in a query.
+        let (name, is_plain) =
+            given.split_once(['.', '[']).map_or((&*given, true), |(name, _)| (name, false));
+        let is_honoured = is_plain && narrowing(name).is_some_and(&honours);
+        if let Some(harm) = harm_of_ignoring(name, "query").filter(|_| !is_honoured) {
+            return Err(ApiError::InvalidRequest(harm));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a body that is not parsed into a struct, if [`in_body`] finds a name in it.
+pub(crate) fn check_body(body: &[u8], is_read: impl Fn(&str) -> bool) -> Result<(), ApiError> {
+    match in_body(body, is_read).and_then(|name| harm_of_ignoring(name, "body")) {
+        Some(harm) => Err(ApiError::InvalidRequest(harm)),
+        None => Ok(()),
+    }
+}
+
+/// The first name of [`NARROWING`] at the top of a body, apart from those for which `is_read` holds. The body
+/// need not be JSON.
+pub(super) fn in_body(body: &[u8], is_read: impl Fn(&str) -> bool) -> Option<&'static str> {
+    let json: &RawValue = serde_json::from_slice(body).ok()?;
+    let given = fields_of(json.get()).filter(|field| field.value != "null");
+    given.filter_map(|field| narrowing(&field.name)).find(|name| !is_read(name))
+}
+
 /// Whether a name is a cache buster, or an option that a JavaScript caller has passed on by accident.
 pub(super) fn is_harmless(name: &str) -> bool {
     name.starts_with('_') || ["signal", "onConnection"].contains(&name)
 }
 
-/// Why a field of a body must not be ignored. `None` if it may be.
-fn harm_of_ignoring(field: &str) -> Option<&'static str> {
-    match field {
-        "owned_by" | "ownedBy" => Some(
-            "the server checks no owner, so owned_by works only as an option of a package's handle. To \
-             store an owner, use metadata",
-        ),
-        "expiresAt" => Some("write expires_at instead of expiresAt, in a PUT or in create"),
-        "expiresInSeconds" => {
-            Some("write expires_in_seconds instead of expiresInSeconds, in a PUT or in create")
+/// The name of [`NARROWING`] that `given` is, in either spelling.
+fn narrowing(given: &str) -> Option<&'static str> {
+    NARROWING.into_iter().find(|name| given == *name || is_camel_case_of(given, name))
+}
+
+/// Why a name in this `place` of a request must not be ignored. `None` if it may be.
+fn harm_of_ignoring(given: &str, place: &str) -> Option<String> {
+    let advice = match narrowing(given).unwrap_or(given) {
+        "owned_by" => {
+            "The server checks no owner, so owned_by works only as an option of a package's handle. To \
+             store an owner, use metadata. To filter by it, write metadata.KEY=VALUE"
         }
-        _ => None,
-    }
+        "since" => {
+            "It belongs in the query of a request about one conversation, or in the options of a handle"
+        }
+        "expiresAt" => "Write expires_at, in a PUT or in create",
+        "expiresInSeconds" => "Write expires_in_seconds, in a PUT or in create",
+        name if NARROWING.contains(&name) => "Without it, the request could do more than was meant",
+        _ => return None,
+    };
+    Some(format!("{given} has no effect at this place in the {place}. {advice}"))
 }
 
 /// Notes that the parameter at this position of the query was read.
@@ -130,7 +198,7 @@ pub(super) fn note_read(position: usize) {
     }
 }
 
-fn note_ignored(field: &str) {
+pub(crate) fn note_ignored(field: &str) {
     _ = NOTES.try_with(|notes| {
         let fields = &mut notes.borrow_mut().ignored_fields;
         let field = beginning(field);
@@ -140,7 +208,13 @@ fn note_ignored(field: &str) {
     });
 }
 
-pub(super) fn beginning(name: &str) -> &str {
+fn note_unknown(field: &str) {
+    _ = NOTES.try_with(|notes| {
+        notes.borrow_mut().unknown_field.get_or_insert_with(|| beginning(field).to_owned());
+    });
+}
+
+pub(crate) fn beginning(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
@@ -229,8 +303,11 @@ impl<'de, A: MapAccess<'de>> Fields<'de, A> {
                 Some(position) => self.camel_case.push((position, given, object.next_value()?)),
                 None => {
                     let is_null = object.next_value::<Option<IgnoredAny>>()?.is_none();
-                    if let Some(harm) = harm_of_ignoring(&given).filter(|_| !is_null) {
-                        return Err(A::Error::custom(harm));
+                    if !is_null && !is_harmless(&given) {
+                        if let Some(harm) = harm_of_ignoring(&given, "body") {
+                            return Err(A::Error::custom(harm));
+                        }
+                        note_unknown(&given);
                     }
                     note_ignored(&given);
                 }

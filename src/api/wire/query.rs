@@ -62,11 +62,16 @@ impl<'a> Query<'a> {
         Ok((parsed?, format!("{{{}}}", rest.join(","))))
     }
 
+    pub(crate) fn check_utf8(&self) -> Result<(), ApiError> {
+        match &self.not_utf8 {
+            Some(name) => Err(ApiError::InvalidRequest(format!("{name} must be UTF-8 once percent-decoded"))),
+            None => Ok(()),
+        }
+    }
+
     /// The text of a parameter.
     pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, ApiError> {
-        if let Some(name) = &self.not_utf8 {
-            return Err(ApiError::InvalidRequest(format!("{name} must be UTF-8 once percent-decoded")));
-        }
+        self.check_utf8()?;
         let has_snake_case = self.pairs.iter().any(|(key, _)| key == name);
         let is_named = |key: &str| if has_snake_case { key == name } else { is_camel_case_of(key, name) };
         let mut values = self.read(|key, value| is_named(key).then_some(value));

@@ -334,6 +334,9 @@ pub(crate) fn listing<'a>(
         if let Some(state) = description.queue {
             json.raw(r#","queue":"#).string(state.as_str());
         }
+        if let Some(losses) = description.losses {
+            json.raw(r#","losses":"#).number(losses.into());
+        }
         if let Some(retention) =
             description.retention.as_ref().filter(|_| caller.visible_metadata().is_none())
         {

@@ -12,17 +12,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::erasures::set_of;
 use crate::backup::BackupError;
-use crate::backup::erased::ErasureSet;
 use crate::backup::file::{End, Header, Reader};
 use crate::backup::inventory::{Inventory, id_of};
 
-/// What a backup says about its cluster, apart from the messages.
+/// What a backup says about its cluster, apart from the messages and the erasures.
 pub(super) struct Position {
     pub(super) header: Header,
     pub(super) inventory: Inventory,
-    pub(super) remembered: ErasureSet,
     pub(super) end: End,
 }
 
@@ -30,32 +27,35 @@ impl Position {
     pub(super) fn of(backup: &Path) -> Result<Position, BackupError> {
         let mut reader = Reader::open(backup)?;
         let inventory = reader.inventory()?;
-        let mut remembered = ErasureSet::new();
-        while let Some(block) = reader.next_erased()? {
-            remembered.extend(set_of(&block)?);
-        }
-        Ok(Position { header: reader.header().clone(), inventory, remembered, end: reader.end()? })
+        Ok(Position { header: reader.header().clone(), inventory, end: reader.end()? })
     }
 
-    /// `earlier` must have been stored before this backup began. Otherwise the slower of two runners would
-    /// seem to be behind.
-    pub(super) fn is_behind(&self, earlier: &Position) -> bool {
+    /// `backup` is the file of this position, with all its erasures. `earlier` must have been stored before
+    /// it began. Otherwise the slower of two runners would seem to be behind.
+    pub(super) fn is_behind(&self, backup: &Path, earlier: &Position) -> Result<bool, BackupError> {
         let has_fewer = |(group, now)| earlier.end.applied.get(group).is_some_and(|before| now < before);
-        self.end.applied.iter().any(has_fewer) || self.lacks_a_conversation_of(earlier)
+        Ok(self.end.applied.iter().any(has_fewer) || self.lacks_a_conversation_of(backup, earlier)?)
     }
 
-    fn lacks_a_conversation_of(&self, earlier: &Position) -> bool {
+    fn lacks_a_conversation_of(&self, backup: &Path, earlier: &Position) -> Result<bool, BackupError> {
         // The time is unknown if a group could not be read.
-        let forgotten_ms = self.end.forgotten_ms.zip(earlier.end.forgotten_ms);
+        let forgotten_ms = self.end.forgotten_ms.zip(earlier.end.erasures_known_after_ms());
         if forgotten_ms.is_none_or(|(now, before)| now > before) {
-            return false;
+            return Ok(false);
         }
-        let erased = BTreeSet::from_iter(self.remembered.keys().filter(|it| it.seq == 0).map(|it| it.id));
-        earlier
-            .inventory
-            .0
-            .iter()
-            .map(id_of)
-            .any(|id| self.inventory.get(id).is_none() && !erased.contains(id))
+        let ids = earlier.inventory.0.iter().map(id_of);
+        let mut lacking = BTreeSet::from_iter(ids.filter(|id| self.inventory.get(id).is_none()).copied());
+        let mut reader = Reader::open(backup)?;
+        while !lacking.is_empty()
+            && let Some(erasures) = reader.next_erased()?
+        {
+            for erasure in erasures {
+                let erasure = erasure.restored()?;
+                if erasure.seq == 0 {
+                    lacking.remove(&erasure.id);
+                }
+            }
+        }
+        Ok(!lacking.is_empty())
     }
 }

@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use super::super::erased::{ErasureSet, list};
+use super::super::erased::list;
 use super::super::file::Header;
 use super::super::inventory::Inventory;
 use super::super::take::{self, Taken};
 use super::catalog::{Catalog, HOUR, Increment};
 use super::destination::Destination;
-use super::erasures::{Ledger, Lost};
+use super::ledger::{Candidate, Comparison, Ledger, NewList};
 use super::monitor::Monitor;
 use super::name::{Kind, Name, backup_id, random_id};
 use super::position::Position;
@@ -173,7 +173,10 @@ impl Runner {
         let rescue = Rescue::begin(client).await?;
         let newest = if mode == Mode::Adopt { None } else { self.newest(&catalog).await? };
         let mut draft = self.take(&rescue, &catalog, cluster, mode).await?;
-        let ahead = newest.filter(|(_, newest)| draft.position.is_behind(newest)).map(|(name, _)| name);
+        let ahead = match newest {
+            Some((name, newest)) if draft.position.is_behind(&draft.path, &newest)? => Some(name),
+            _ => None,
+        };
         if ahead.is_some() {
             // The daily full backup stays due and nothing is pruned, so it would fill the destination.
             if let (None, Mode::Regular { keep }) = (draft.name.parent, mode)
@@ -297,11 +300,11 @@ impl Runner {
 
     /// Uploads the backup's erasures and then the backup, and prunes.
     async fn store(&mut self, rescue: &Rescue<'_>, draft: &Draft, mode: Mode) -> Result<Stored, BackupError> {
-        let Draft { name, bytes, work, .. } = *draft;
+        let Draft { name, mut bytes, work, .. } = *draft;
         // Another runner may have written meanwhile.
         let mut catalog = self.destination.list().await?;
         self.check_owner(&catalog, name.cluster, mode)?;
-        let mut problems = self.ledger.refresh(&self.destination, &catalog).await?;
+        let mut problems = self.ledger.refresh(&self.destination, &catalog, &self.scratch).await?;
         let number = catalog.next_number().max(name.number);
         let list = Name { number, kind: Kind::Erasures, id: random_id(), parent: None, ..name };
         catalog.insert(name, bytes);
@@ -314,11 +317,14 @@ impl Runner {
             obsolete.retain(|name| name.kind != Kind::Erasures);
         }
 
-        let Position { remembered, inventory, .. } = &draft.position;
-        let Lost { possible, found: lost } = self.ledger.find_lost(rescue, remembered, inventory).await?;
-        if name.kind != Kind::Behind {
-            self.store_erasures(draft, &possible, list, &mut catalog, &obsolete).await?;
+        let comparison = self.store_erasures(rescue, draft, list, &mut catalog, &obsolete).await?;
+        if let Some(thinner) = comparison.thin_out(&draft.path, &draft.position.end, &self.scratch)? {
+            // The file has changed since it was verified.
+            rejected_in(&draft.path).await?;
+            bytes = thinner;
+            catalog.insert(name, bytes);
         }
+        let lost = comparison.lost;
         self.monitor.metrics.lost_erasures.set(lost as f64);
         let mut file = File::open(&draft.path).map_err(|error| BackupError::file(&draft.path, error))?;
         self.destination.upload(&name, &mut file, bytes).await?;
@@ -344,30 +350,39 @@ impl Runner {
         Ok(Stored { name, bytes, work, has_chain, problems, lost_erasures })
     }
 
-    /// Uploads a list with this name, unless it would be empty.
+    /// Compares the backup with the stored lists. Uploads a list with this name, unless it would be empty or
+    /// the cluster is behind.
     async fn store_erasures(
-        &self,
+        &mut self,
+        rescue: &Rescue<'_>,
         draft: &Draft,
-        possibly_lost: &ErasureSet,
         name: Name,
         catalog: &mut Catalog,
         obsolete: &[Name],
-    ) -> Result<(), BackupError> {
+    ) -> Result<Comparison, BackupError> {
         let chain = catalog
             .chain(&draft.name)
             .ok_or_else(|| BackupError::other("a file of the chain was deleted during the backup"))?;
-        let Position { header, remembered, end, .. } = &draft.position;
+        let Position { header, inventory, end } = &draft.position;
         let last_deleted = obsolete.iter().filter(|name| name.kind == Kind::Erasures).max();
-        let first_kept = last_deleted.map_or(0, |list| list.number + 1);
-        let mut erasures = Vec::from_iter(self.ledger.unlisted(remembered, first_kept));
-        erasures.extend(self.ledger.unlisted(possibly_lost, chain[0].number));
-        if !erasures.is_empty() {
+        let parent = chain.iter().rev().nth(1).filter(|_| draft.name.is_complete_backup());
+        let backup = Candidate {
+            path: &draft.path,
+            inventory,
+            parent: parent.map(|parent| parent.number),
+            chain_begin: chain[0].number,
+            first_kept_list: last_deleted.map_or(0, |list| list.number + 1),
+        };
+        let mut list = NewList::create(self.scratch.path_of(&name))?;
+        let comparison = self.ledger.compare(rescue, &backup, &mut list, &self.scratch).await?;
+        if list.erasures > 0 && draft.name.kind != Kind::Behind {
             let forgotten_ms = end.forgotten_ms.unwrap_or(name.time.as_millisecond().unsigned_abs());
-            let text = list::text_for_backup(&erasures, header, &draft.missing, forgotten_ms);
-            self.destination.upload(&name, &mut text.as_bytes(), text.len() as u64).await?;
-            catalog.insert(name, text.len() as u64);
+            let last_line = list::end_for_backup(list.erasures, header, &draft.missing, forgotten_ms);
+            let (mut file, bytes) = list.finish(&last_line)?;
+            self.destination.upload(&name, &mut file, bytes).await?;
+            catalog.insert(name, bytes);
         }
-        Ok(())
+        Ok(comparison)
     }
 
     /// Deletes files in order. Stops at the first failure, because the file that stays may need the following

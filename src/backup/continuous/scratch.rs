@@ -60,6 +60,10 @@ impl Scratch {
         Scratch::try_create(&self.parent).ok()
     }
 
+    pub(super) fn path(&self) -> &Path {
+        self.dir.path()
+    }
+
     pub(crate) fn path_of(&self, name: &Name) -> PathBuf {
         self.dir.path().join(name.to_string())
     }

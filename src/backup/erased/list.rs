@@ -8,7 +8,7 @@
 //! ```
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -16,11 +16,12 @@ use serde::{Deserialize, Serialize};
 
 use super::super::file::Header;
 use super::withdrawn::Decision;
-use super::{Erasure, ErasureSet, Remembered, forgotten_after, lines, parse, remembered};
+use super::{Erasure, ErasureSet, Remembered, all_remembered, forgotten_after, lines, parse};
 use crate::backup::{BackupError, Invalid};
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
 use crate::client::{Client, quorum};
+use crate::conversation::RestoredErasure;
 use crate::text;
 
 /// The largest list that is read. A cluster remembers at most four million erasures, which take less.
@@ -79,7 +80,7 @@ pub(crate) async fn of_cluster(client: &Client, since: Timestamp) -> Result<List
     let rescue = Rescue::begin(client).await?;
     let cluster_id = quorum::cluster_id(client).await?;
     let taken_at = format!("{:.0}", Timestamp::now());
-    let Remembered { erasures, forgotten_ms, .. } = remembered(&rescue).await?;
+    let (erasures, Remembered { forgotten_ms, .. }) = all_remembered(&rescue).await?;
     let missing = Missing::of_groups(rescue.lost(|_| true));
     let forgotten_until = forgotten_after(forgotten_ms, since);
     let end = End {
@@ -98,15 +99,15 @@ fn text_of(erasures: &[Erasure], end: &End) -> String {
     format!("{}{}\n", lines(erasures), serde_json::to_string(end).expect("plain values become JSON"))
 }
 
-/// Returns the text of a list that is stored together with the backup that has this header.
-pub(crate) fn text_for_backup(
-    erasures: &[Erasure],
+/// Returns the last line of a list that is stored together with the backup that has this header.
+pub(crate) fn end_for_backup(
+    erasures: usize,
     header: &Header,
     missing: &Missing,
     forgotten_ms: u64,
 ) -> String {
     let end = End {
-        erasures: erasures.len(),
+        erasures,
         missing: Missing::of_groups(missing.groups.clone()),
         forgotten_until: None,
         cluster_id: header.cluster_id.clone(),
@@ -114,7 +115,27 @@ pub(crate) fn text_for_backup(
         forgotten_ms,
         decision: None,
     };
-    text_of(erasures, &end)
+    text_of(&[], &end)
+}
+
+/// Passes each erasure of a runner's list to `take`, with only one line in memory. Returns `false` if the
+/// file is anything else, which shows only at its end.
+pub(crate) fn for_each_in(
+    path: &Path,
+    mut take: impl FnMut(RestoredErasure, Option<u16>) -> Result<(), BackupError>,
+) -> Result<bool, BackupError> {
+    let file = File::open(path).map_err(|error| BackupError::file(path, error))?;
+    let mut lines = BufReader::new(file).lines().enumerate();
+    while let Some((count, Ok(line))) = lines.next() {
+        let Ok(erasure) = serde_json::from_str::<Erasure>(&line) else {
+            let end = serde_json::from_str::<End>(&line);
+            return Ok(end.is_ok_and(|end| end.erasures == count && end.decision.is_none())
+                && lines.next().is_none());
+        };
+        let Ok(restored) = erasure.restored() else { break };
+        take(restored, erasure.group)?;
+    }
+    Ok(false)
 }
 
 impl List {

@@ -1,6 +1,6 @@
 //! What was erased after it had been saved: a restore must leave it out.
 //!
-//! A backup ends with all erasures that its cluster remembers, and `fastpaca erasures --since` writes them to
+//! A backup ends with the erasures that its cluster remembers, and `fastpaca erasures --since` writes them to
 //! a `list`. Both are lines of JSON. They have digests instead of IDs, so they do not tell who was erased:
 //!
 //! ```text
@@ -26,6 +26,7 @@ pub(crate) mod withdrawn;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -86,7 +87,7 @@ impl Erasure {
         (!record.is_repeated_event()).then(|| Erasure::new(Some(group), &erasure))
     }
 
-    fn id(&self) -> Result<IdDigest, Invalid> {
+    pub(crate) fn id(&self) -> Result<IdDigest, Invalid> {
         let digest = u128::from_str_radix(&self.digest, 16);
         Ok(digest.map_err(|_| Invalid(format!("{:?} is no digest", self.digest)))?.to_be_bytes())
     }
@@ -146,9 +147,9 @@ pub(crate) type ErasureSet = BTreeMap<RestoredErasure, Option<u16>>;
 /// For each group, how many entries of its log were applied.
 pub(crate) type Applied = BTreeMap<u16, u64>;
 
-/// What the groups that have a leader remember of erasures.
+/// How much the groups that have a leader remember of erasures.
+#[derive(Default)]
 pub(crate) struct Remembered {
-    pub(crate) erasures: Vec<Erasure>,
     pub(crate) applied: Applied,
     /// What was erased up to this time may be missing.
     pub(crate) forgotten_ms: u64,
@@ -164,21 +165,38 @@ pub(crate) fn why_forgotten(until: &str) -> String {
     format!("the cluster has forgotten erasures until {until}, or was restored without them")
 }
 
-/// Returns all erasures that the cluster remembers. Groups that cannot be read are given up.
-pub(crate) async fn remembered(rescue: &Rescue<'_>) -> Result<Remembered, BackupError> {
-    let groups = rescue.groups().0;
-    let pages = stream::iter(groups.clone()).map(async |group| {
-        match of_group(async |path| rescue.get(path).await, group).await {
+/// Passes the erasures that the cluster remembers to `take`, one group after the other, in the order of their
+/// numbers. Groups that cannot be read are given up.
+pub(crate) async fn remembered(
+    rescue: &Rescue<'_>,
+    mut take: impl FnMut(Vec<Erasure>) -> Result<(), BackupError>,
+) -> Result<Remembered, BackupError> {
+    let pages = stream::iter(rescue.groups().0).map(async |group| {
+        let page = match of_group(async |path| rescue.get(path).await, group).await {
             Err(error) => rescue.lose([group], &rescue.reason(error).await?).map(|()| Default::default()),
             found => found,
-        }
+        };
+        page.map(|page| (group, page))
     });
-    let pages: Vec<Page> = pages.buffered(CONCURRENCY).try_collect().await?;
-    let forgotten_ms = pages.iter().map(|page| page.forgotten_ms).max().unwrap_or(0);
-    let applied = groups.into_iter().zip(&pages);
-    let applied = applied.filter_map(|(group, page)| Some((group, page.applied_entries?))).collect();
-    let erasures = pages.into_iter().flat_map(|page| page.erasures).collect();
-    Ok(Remembered { erasures, applied, forgotten_ms })
+    let mut pages = pin!(pages.buffered(CONCURRENCY));
+    let mut remembered = Remembered::default();
+    while let Some((group, page)) = pages.try_next().await? {
+        remembered.forgotten_ms = remembered.forgotten_ms.max(page.forgotten_ms);
+        remembered.applied.extend(page.applied_entries.map(|entries| (group, entries)));
+        take(page.erasures)?;
+    }
+    Ok(remembered)
+}
+
+/// Returns all erasures that the cluster remembers.
+pub(crate) async fn all_remembered(rescue: &Rescue<'_>) -> Result<(Vec<Erasure>, Remembered), BackupError> {
+    let mut all = Vec::new();
+    let take = |erasures| {
+        all.extend(erasures);
+        Ok(())
+    };
+    let remembered = remembered(rescue, take).await?;
+    Ok((all, remembered))
 }
 
 /// Returns what a group remembers of erasures, as one page.

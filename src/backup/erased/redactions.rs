@@ -33,6 +33,9 @@ struct Plan {
     doubted: Vec<u64>,
     /// The lists that have those redactions.
     doubted_lists: BTreeSet<String>,
+    /// The events that were saved as redacted, but whose redaction went on later and may have reached a
+    /// quote.
+    continued: Vec<u64>,
     /// The numbers of the queued messages to withdraw.
     queued: Vec<u64>,
     /// Events that are not the redacted ones. If they were appended after the restore, they may still be
@@ -60,14 +63,19 @@ impl Erased {
     ) -> Result<(), BackupError> {
         let path = path_of(id.as_str());
         let about = |error: ClientError| error.about(id.as_str());
-        let Plan { identified, doubted, doubted_lists, queued, unexpected, done } =
+        let Plan { identified, doubted, doubted_lists, mut continued, queued, unexpected, done } =
             self.plan(client, id, version).await.map_err(about)?;
         let seqs = [identified.as_slice(), doubted.as_slice()].concat();
-        if seqs.is_empty() && queued.is_empty() && unexpected.is_empty() {
+        let is_done = seqs.is_empty() && queued.is_empty() && unexpected.is_empty();
+        if is_done && continued.is_empty() {
             return Ok(());
         }
-        let described: Value = client.read(&path).await.map_err(about)?;
-        if described["version"].as_u64().is_none_or(|current| current > version + done) {
+        let current = client.read::<Value>(&path).await.map_err(about)?["version"].as_u64();
+        if current != Some(version) {
+            // An earlier attempt has begun with these.
+            continued.clear();
+        }
+        if !is_done && current.is_none_or(|current| current > version + done) {
             return Err(BackupError::Other(format!(
                 "{id}: it was written to since it was restored, so events {:?} may be others than those that \
                  were erased: look at them, and erase them by hand",
@@ -93,7 +101,8 @@ impl Erased {
             )));
         }
         let withdrawals = queued.iter().map(|number| format!("{path}/queue/{number}"));
-        for path in withdrawals.chain(seqs.iter().map(|seq| format!("{path}/events/{seq}?copy=true"))) {
+        let redaction = |seq: &u64| format!("{path}/events/{seq}?copy=true");
+        for path in continued.iter().map(redaction).chain(withdrawals).chain(seqs.iter().map(redaction)) {
             client.patiently(Method::DELETE, &path, Bytes::new()).await.map_err(about)?;
         }
         Ok(())
@@ -139,6 +148,7 @@ impl Plan {
             .any(|(erasure, entry)| identifies_event(erasure) || entry.source == Source::Archive);
         if event["erased"] == true {
             self.done += u64::from(is_later);
+            self.continued.extend((is_later && is_certain).then_some(seq));
         } else if is_certain {
             self.identified.push(seq);
         } else if !reaching.is_empty() {

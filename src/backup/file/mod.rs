@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::erased::{self, Applied, Erased, Erasure};
+use super::erased::{self, Applied, Erasure};
 use super::inventory::{Entry, Inventory};
 use super::local::Gaps;
 use super::walk::{Sum, Walk};
@@ -50,7 +50,7 @@ const RAW: usize = 8;
 const BLOCK_BYTES: usize = 4 << 20;
 /// Maximum number of erasures, and of missing conversations and groups, in one block. They keep a block at
 /// about [`BLOCK_BYTES`] or less.
-const ERASURES_PER_BLOCK: usize = 32_768;
+pub(crate) const ERASURES_PER_BLOCK: usize = 32_768;
 const MISSING_PER_BLOCK: usize = 4_096;
 /// The default level of zstd.
 const LEVEL: i32 = 3;
@@ -126,7 +126,7 @@ impl Header {
 }
 
 /// The end block.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct End {
     #[serde(flatten)]
     pub(crate) sum: Sum,
@@ -138,6 +138,17 @@ pub(crate) struct End {
     /// are certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) forgotten_ms: Option<u64>,
+    /// Replaces `forgotten_ms` in a backup that [leaves erasures](super::chain) to the earlier links of its
+    /// chain. Release 0.10.0 does not read those, and so rightly finds no `forgotten_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) chain_forgotten_ms: Option<u64>,
+}
+
+impl End {
+    /// The backup's chain contains all erasures after this time.
+    pub(crate) fn erasures_known_after_ms(&self) -> Option<u64> {
+        self.forgotten_ms.or(self.chain_forgotten_ms)
+    }
 }
 
 /// Writes a backup.
@@ -193,6 +204,18 @@ impl Writer {
             }
         }
         Ok(writer)
+    }
+
+    /// Opens a complete backup, and removes its erasures and its end, so that they can be rewritten.
+    pub(crate) fn without_erasures(path: &Path) -> Result<Writer, BackupError> {
+        let mut reader = Reader::open(path)?;
+        reader.skip_to_erased_or_end().map_err(|why| reader.damaged(reader.offset, why))?;
+        let Reader { id, offset, header, .. } = reader;
+        let failed = |error| BackupError::file(path, error);
+        let mut file = files::private().truncate(false).open(path).map_err(failed)?;
+        file.set_len(offset).and_then(|()| file.seek(SeekFrom::Start(offset))).map_err(failed)?;
+        let (waiting, missing) = Default::default();
+        Ok(Writer { file, path: path.to_owned(), id, begun_at: header.begun_at, offset, waiting, missing })
     }
 
     /// Adds an encoded excerpt.
@@ -308,9 +331,10 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
     let mut reading = Walk::default();
     // The last block may be incomplete, because the backup was interrupted while writing it. If a
     // conversation's keys are incomplete, they are read again from the first one. What was missing gets
-    // another try.
+    // another try, and all erasures are read again.
     while let Ok(Some(_)) = reader.next(&mut reading)
         && reading.missing().is_empty()
+        && reading.sum().erasures == 0
     {
         if !reading.is_amid_keys() {
             offset = reader.offset;
@@ -442,20 +466,16 @@ impl Reader {
         self.size
     }
 
-    /// Adds what was erased to `erased`, and returns the end block. Reads nothing else.
-    pub(crate) fn read_erased(mut self, erased: &mut Erased) -> Result<End, BackupError> {
-        while let Some(erasures) = self.next_erased()? {
-            erased.add_saved(&erasures)?;
-        }
-        self.end()
+    /// Reads the end block, and skips all others.
+    pub(crate) fn end(mut self) -> Result<End, BackupError> {
+        self.find_end().map_err(|why| self.damaged(self.offset, why))
     }
 
-    /// Reads the end block, once [`Self::next_erased`] has returned `None`.
-    pub(crate) fn end(mut self) -> Result<End, BackupError> {
-        let begin = self.offset;
-        let end =
-            self.checked_block().and_then(|(_, raw)| serde_json::from_slice(&raw).map_err(Invalid::because));
-        end.map_err(|why| self.damaged(begin, why))
+    fn find_end(&mut self) -> Result<End, Invalid> {
+        while self.skip_to_erased_or_end()? != END {
+            self.pass_block()?;
+        }
+        serde_json::from_slice(&self.checked_block()?.1).map_err(Invalid::because)
     }
 
     /// Returns the erasures of the next erased block. Skips other blocks, and stops before the end block.
@@ -464,14 +484,21 @@ impl Reader {
     }
 
     fn find_erased(&mut self) -> Result<Option<Vec<Erasure>>, Invalid> {
+        match self.skip_to_erased_or_end()? {
+            END => Ok(None),
+            _ => erasures(&self.checked_block()?.1).map(Some),
+        }
+    }
+
+    /// Stops before the next erased block or the end block, and returns its kind.
+    fn skip_to_erased_or_end(&mut self) -> Result<u8, Invalid> {
         loop {
             let head = self.head()?;
-            if ![END, ERASED].contains(&head[0]) {
-                self.skip_payload(&head)?;
-                continue;
+            if [END, ERASED].contains(&head[0]) {
+                self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(Invalid::because)?;
+                return Ok(head[0]);
             }
-            self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(Invalid::because)?;
-            return if head[0] == END { Ok(None) } else { Ok(Some(erasures(&self.checked_block()?.1)?)) };
+            self.skip_payload(&head)?;
         }
     }
 

@@ -4,6 +4,8 @@ use std::fs;
 use std::sync::Arc;
 
 use super::*;
+use crate::backup::chain::Chain;
+use crate::backup::erased::Erased;
 use crate::conversation::{
     Action, ChangeKind, Command, ConversationId, IdempotencyRecord, Restore, RestoredKeys, RestoredVersion,
 };
@@ -110,7 +112,7 @@ fn only_an_erased_conversation_may_break_off() {
     let sum = Sum { conversations: 2, versions: 2, keys: 0, erasures: 1 };
     assert_eq!(broken_off(&path, &erasure(&a)), Ok(sum));
     let mut erased = Erased::default();
-    Reader::open(&path).unwrap().read_erased(&mut erased).unwrap();
+    Chain::open(&[path]).unwrap().erasures(|erasures| Ok(erased.add_saved(&erasures)?)).unwrap();
     assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
     let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
     assert!(rejected.contains("a is not whole"), "{rejected}");

@@ -28,7 +28,7 @@ pub(crate) struct CompactArgs {
     /// First event that it replaces [default: the first].
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Last event that it replaces [default: the last].
+    /// Last event that it replaces [default: the last, but a summary spares unanswered user messages].
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
     /// Role of the summary.

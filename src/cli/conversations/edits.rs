@@ -97,6 +97,17 @@ impl Edits {
         self.edits.iter().filter(|edit| edit.rewinds()).map(|edit| (edit.from_seq, edit.to_seq)).collect()
     }
 
+    /// Whether these edits rewind an event that the others do not.
+    pub(super) fn rewinds_more_than(&self, others: &Edits) -> bool {
+        let theirs = others.rewound();
+        self.rewound().ranges().iter().any(|(from, to)| theirs.at_or_after(*from) <= *to)
+    }
+
+    /// Whether the settings were last changed right after this event.
+    pub(super) fn has_settings_after(&self, seq: u64) -> bool {
+        self.edits.iter().any(|edit| edit.kind == Kind::Settings && edit.after_seq == seq)
+    }
+
     /// The fields that an export adds to the conversation, each after a comma.
     pub(super) fn fields(&self) -> Result<String, serde_json::Error> {
         let mut fields = String::from(if self.has_ids { r#","has_ids":true"# } else { "" });

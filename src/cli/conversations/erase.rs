@@ -189,10 +189,12 @@ async fn redact(client: &Client, args: &EraseArgs) -> Result<String, Failed> {
         remark(&format!("the summary of #{from_seq} to #{to_seq} was ended, since it may have repeated it"));
     }
     for seq in redacted_results {
-        remark(&format!("#{seq} was redacted too: it is a result of the recall tool that quoted it"));
+        remark(&format!("#{seq} quoted it in a result of the recall tool, which was redacted too"));
     }
     for seq in quoted_by {
-        remark(&format!("#{seq} still quotes it in a result of the recall tool: redact that event too"));
+        remark(&format!(
+            "#{seq} still quotes it in a result of the recall tool: finish the upgrade, and redact again"
+        ));
     }
     Ok(if args.wait { done(client, erasure).await? } else { String::new() })
 }

@@ -64,7 +64,7 @@ pub(crate) struct ExportArgs {
 #[derive(Debug, Args)]
 pub(crate) struct OutputArgs {
     /// Write each copy of a message as a reference to its original, which makes edited conversations much
-    /// smaller. Release 0.3.0 cannot import that.
+    /// smaller.
     #[arg(long)]
     compact: bool,
     /// Write to this file instead of standard output.

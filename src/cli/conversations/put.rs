@@ -69,16 +69,21 @@ pub(crate) async fn run(args: &PutArgs, config: &Config) -> Result<String, Faile
     let client = args.node.client(config)?;
     let path = path_of(&args.id);
     let whole = args.body(args.metadata.object());
-    let response = if !args.metadata.is_pairs() {
-        write(&client, Method::PUT, &path, whole, args.if_version).await
-    } else if args.if_version.is_some() {
-        args.merge(&client, &path).await
-    } else {
+    let response = match (args.metadata.object(), args.if_version) {
+        (Some(_), Some(_)) if args.metadata.is_pairs() => args.merge(&client, &path).await,
         // A new conversation gets its metadata in the same request, so it never exists without its owner.
-        match write(&args.node.client(config)?.only_creating(), Method::PUT, &path, whole, None).await {
-            Err(ClientError::Rejected { status: 412, .. }) => args.merge(&client, &path).await,
-            created => created,
+        (Some(_), None) => {
+            match write(&client.only_creating(), Method::PUT, &path, whole.clone(), None).await {
+                Err(ClientError::Rejected { status: 412, .. }) if args.metadata.is_pairs() => {
+                    args.merge(&client, &path).await
+                }
+                Err(ClientError::Rejected { status: 412, .. }) => {
+                    write(&client.only_updating(), Method::PUT, &path, whole, None).await
+                }
+                created => created,
+            }
         }
+        (_, if_version) => write(&client, Method::PUT, &path, whole, if_version).await,
     };
     let response = response.map_err(|error| error.about(&args.id))?;
     if args.expires_in.as_deref() == Some(NEVER) {

@@ -18,9 +18,10 @@ const TAKEOUT: &str = "an activity list of Google Takeout, as for Gemini";
 
 /// Top-level fields that identify the files of other tools, with a description. The first match in this
 /// order wins.
-const KNOWN: [(&str, &str); 17] = [
+const KNOWN: [(&str, &str); 18] = [
     ("mapping", "an export of ChatGPT"),
     ("chat_messages", "an export of Claude"),
+    ("data_files", "the manifest of a Claude export: download its conversations-*.zip, and import those"),
     ("conversationId", "an export of LibreChat"),
     ("chat", "an export of Open WebUI"),
     ("history", "an export of Chatbot UI"),

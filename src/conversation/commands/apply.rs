@@ -192,6 +192,7 @@ impl Applying<'_> {
                 }
                 change.redact(*seq, &instances, placeholder, *ends_summaries)
             }
+            Action::RedactQuote(quote) => self.change_existing(conversation)?.redact_quote(quote),
             Action::GiveUpSummary { lost, placeholder } => {
                 self.change_existing(conversation)?.give_up_summary(*lost, placeholder)
             }
@@ -206,6 +207,7 @@ impl Applying<'_> {
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
             Action::ChangeReply(change) => self.change_existing(conversation)?.change_reply(change),
             Action::StopTurn => self.change_existing(conversation)?.stop_turn(),
+            Action::ExpireLease { begun } => Ok(self.change_existing(conversation)?.expire_lease(*begun)),
             Action::Switch(switch) => {
                 if conversation.is_none() {
                     self.check_guard(None)?;
@@ -450,9 +452,8 @@ impl ChangeTo<'_> {
             if conversation.last_seq == 1 && meta.role == RoleKind::System {
                 conversation.leading_system = Some(Box::new(meta.clone()));
             }
-            let seq = conversation.last_seq;
-            if let Some(unanswered) = conversation.unanswered() {
-                unanswered.follow_event(seq, meta.side());
+            if let Some(queue) = &mut conversation.queue {
+                queue.follow_event(conversation.last_seq, meta.side());
             }
             conversation.open.push(meta);
             if conversation.open.len() as u64 == EVENT_RUN {
@@ -492,8 +493,8 @@ impl ChangeTo<'_> {
         if matches!(kind, ChangeKind::Related(_)) {
             conversation.annotations.get_or_insert_default();
         }
-        if let Some(unanswered) = conversation.unanswered() {
-            unanswered.follow_change(&kind);
+        if let Some(queue) = &mut conversation.queue {
+            queue.follow_change(&kind);
         }
         let change = Change { version, kind };
         if let Some(annotations) = &mut conversation.annotations {

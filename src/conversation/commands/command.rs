@@ -8,6 +8,7 @@ use super::edit::EditEvent;
 use super::guard::Guard;
 use super::patch_event::PatchEvent;
 use super::queue::TakeQueued;
+use super::redact_quote::RedactQuote;
 use super::replies::{BeginReply, ChangeReply};
 use super::retention_period::RetentionPeriod;
 use super::rules::Rules;
@@ -25,10 +26,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.9.0.
-pub const OLDEST_PROTOCOL: u16 = 20;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.9.0 do not know.
-pub const PROTOCOL_21: u16 = 21;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.10.0.
+pub const OLDEST_PROTOCOL: u16 = 21;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.10.0 do not know.
+pub const PROTOCOL_22: u16 = 22;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -86,8 +87,25 @@ impl Command {
 
     /// Makes an erasure or a redaction record the [identity](crate::Identity) of what it destroys.
     pub fn identify_erased(&mut self) {
-        if matches!(self.action, Action::Erase | Action::Expire | Action::Redact { .. }) {
+        if matches!(
+            self.action,
+            Action::Erase | Action::Expire | Action::Redact { .. } | Action::RedactQuote(_)
+        ) {
             self.rules = Rules::Protocol18;
+        }
+    }
+
+    /// Makes a redaction or a removal reach [all summaries](Rules::reaches_all_summaries) that may repeat its
+    /// message.
+    pub fn reach_all_summaries(&mut self) {
+        let takes_out = match &self.action {
+            Action::Summarise { replacement, .. } => replacement.is_empty(),
+            action => {
+                matches!(action, Action::RemoveRounds { .. } | Action::Redact { .. } | Action::RedactQuote(_))
+            }
+        };
+        if takes_out {
+            self.rules = Rules::Protocol22;
         }
     }
 
@@ -98,7 +116,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes can read this command and apply it identically.
     pub fn required_protocol(&self) -> u16 {
-        self.action.required_protocol().max(self.guard.required_protocol())
+        if self.rules == Rules::Protocol22 { PROTOCOL_22 } else { self.action.required_protocol() }
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].
@@ -155,6 +173,8 @@ pub enum Action {
         /// Also ends the summaries that may repeat the message.
         ends_summaries: bool,
     },
+    /// Removes the quote of a redacted message from an event, and keeps the event's other parts.
+    RedactQuote(RedactQuote),
     /// Replaces a summary's message that no replica can read with a placeholder.
     GiveUpSummary {
         /// The length and the checksum of its body.
@@ -184,6 +204,10 @@ pub enum Action {
     ChangeReply(Box<ChangeReply>),
     /// Stops the open replies, and gives up the tool calls that await a result.
     StopTurn,
+    /// Counts the worker that holds a [lease](crate::Lease) as lost.
+    ExpireLease {
+        begun: u64,
+    },
     /// Makes the branch through an event the transcript.
     Switch(Switch),
     /// Replaces a message of the transcript, and keeps the later ones.

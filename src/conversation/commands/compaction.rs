@@ -54,7 +54,9 @@ impl ChangeTo<'_> {
             let touches_range = match change?.1.kind {
                 ChangeKind::Compaction(Summary { from_seq, to_seq, .. })
                 | ChangeKind::Rewound { from_seq, to_seq } => from_seq <= to && from <= to_seq,
-                ChangeKind::Redacted { seq } => (from..=to).contains(&seq),
+                ChangeKind::Redacted { seq } | ChangeKind::RedactedQuote { seq, .. } => {
+                    (from..=to).contains(&seq)
+                }
                 _ => false,
             };
             if touches_range {

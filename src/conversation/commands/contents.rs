@@ -5,24 +5,15 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_21};
+use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_22};
 use super::replies::{EndReply, ReplyStep};
 use super::write::Write;
-use crate::fork::{Fill, FillPart};
+use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
-use crate::messages::interactions::{GEMINI_INTERACTIONS, is_of_interactions};
 use crate::messages::kinds::is_reasoning;
 use crate::messages::message::NewMessage;
-use crate::record::queue::QueueChange;
 use crate::record::relations::RelationKind;
-use crate::record::runs::ChangeKind;
 use crate::replies::chunks::Chunks;
-use crate::restore::RestoredVersion;
-
-fn needs_protocol_21(version: &RestoredVersion) -> bool {
-    use ChangeKind::{EndedSummary, Queue};
-    matches!(version, RestoredVersion::Change(EndedSummary | Queue(QueueChange::Stopped)))
-}
 
 /// The properties of an action. All are false by default.
 #[derive(Clone, Copy, Default, Debug)]
@@ -65,10 +56,10 @@ impl Write {
             has_key: self.idempotency.is_some(),
             has_message_ids,
             creates: self.create.is_some(),
-            only_appends: !rearranges && self.metadata.is_none() && !self.close,
+            only_appends: !rearranges && self.metadata.is_none() && !self.close && !self.due,
             closes: self.close,
             checks_guard: true,
-            depends_on_rules: has_message_ids || rearranges,
+            depends_on_rules: has_message_ids || rearranges || self.needs_turn(),
             follows_copies,
             differs_in_protocol_16: follows_copies || !self.copies.is_empty(),
             ..Contents::default()
@@ -100,6 +91,7 @@ impl Action {
             // An erased conversation is removed when its last fork unpins it.
             Action::Erase | Action::Expire | Action::Unpin(_) => Contents { erases: true, ..none },
             Action::Redact { .. } => Contents { erases: true, differs_in_protocol_16: true, ..none },
+            Action::RedactQuote(_) => Contents { erases: true, ..none },
             // An erasure may be waiting for the file that contains the lost message.
             Action::GiveUpSummary { .. } => Contents { erases: true, ..none },
             Action::Rewind { to_seq, idempotency, .. } => Contents {
@@ -151,6 +143,7 @@ impl Action {
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
             | Action::Overflow { .. }
+            | Action::ExpireLease { .. }
             | Action::Retain(_) => none,
         }
     }
@@ -183,6 +176,7 @@ impl Action {
             Action::Redact { placeholder, .. } | Action::GiveUpSummary { placeholder, .. } => {
                 visit(&placeholder.body)
             }
+            Action::RedactQuote(quote) => visit(&quote.body),
             Action::Fork(fork) => fork.bodies.iter().for_each(visit),
             Action::Fill(fill) => match &fill.part {
                 FillPart::Bodies { bodies, .. } => bodies.iter().for_each(visit),
@@ -223,6 +217,7 @@ impl Action {
             | Action::Withdraw { .. }
             | Action::Overflow { .. }
             | Action::StopTurn
+            | Action::ExpireLease { .. }
             | Action::Retain(_) => {}
         }
     }
@@ -249,6 +244,7 @@ impl Action {
             | Action::Erase
             | Action::Expire
             | Action::Redact { .. }
+            | Action::RedactQuote(_)
             | Action::GiveUpSummary { .. }
             | Action::Rewind { .. }
             | Action::Pin { .. }
@@ -256,6 +252,7 @@ impl Action {
             | Action::Fork(_)
             | Action::Fill(_)
             | Action::StopTurn
+            | Action::ExpireLease { .. }
             | Action::Switch(_)
             | Action::RemoveRounds { .. }
             | Action::Relate(_)
@@ -279,16 +276,12 @@ impl Action {
 
     /// The oldest version of the peer protocol whose nodes can read this action and apply it identically.
     pub fn required_protocol(&self) -> u16 {
-        let mut has_step = false;
-        self.visit_bodies(|body| has_step |= is_of_interactions(body));
         match self {
-            _ if has_step => PROTOCOL_21,
-            Action::BeginReply(begin) if begin.format == GEMINI_INTERACTIONS => PROTOCOL_21,
-            Action::StopTurn | Action::Redact { ends_summaries: true, .. } => PROTOCOL_21,
-            Action::Retain(Some(period)) if !period.keys.is_empty() => PROTOCOL_21,
-            Action::Fill(Fill { part: FillPart::Redacted { ends_summaries: true, .. }, .. }) => PROTOCOL_21,
-            Action::BeginReply(begin) if begin.write.is_some() => PROTOCOL_21,
-            Action::Restore(piece) if piece.versions.iter().any(needs_protocol_21) => PROTOCOL_21,
+            _ if self.write().is_some_and(Write::needs_turn) => PROTOCOL_22,
+            Action::BeginReply(begin) if begin.rescue.is_some() => PROTOCOL_22,
+            Action::ExpireLease { .. } => PROTOCOL_22,
+            Action::RedactQuote(_) => PROTOCOL_22,
+            Action::Restore(piece) if piece.needs_protocol_22() => PROTOCOL_22,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)
@@ -319,6 +312,7 @@ impl Action {
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
             | Action::Overflow { .. }
+            | Action::StopTurn
             | Action::Retain(_) => OLDEST_PROTOCOL,
         }
     }

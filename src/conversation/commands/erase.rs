@@ -11,11 +11,11 @@ use super::apply::{Applying, ChangeTo, Effects};
 use super::command::{Action, Command};
 use super::outcome::Outcome;
 use crate::Conversation;
-use crate::messages::message::NewMessage;
+use crate::messages::message::{MessageMeta, NewMessage};
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::rejection::{Rejection, Stopped};
-use crate::record::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
+use crate::record::runs::{ChangeKind, ChangeRun, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
 use crate::retention::erasure::{Erasure, ErasureRecord};
 use crate::retention::identity::Identity;
 
@@ -64,6 +64,16 @@ impl Applying<'_> {
     }
 }
 
+/// See [`ChangeTo::replacing`].
+#[derive(Default)]
+pub(super) struct Replacing {
+    /// The full runs that have one of the events, with their new messages.
+    pub(super) runs: Vec<EventRun>,
+    /// See [`ChangeTo::request_of`].
+    pub(super) requests: Vec<(u64, [u8; 16], IdempotencyRecord)>,
+    pub(super) event_ids: Vec<(u64, EventId)>,
+}
+
 impl ChangeTo<'_> {
     /// Replaces the message of an event with a placeholder, in each of these `instances`, and removes its
     /// patched metadata. The placeholder's token counts are ignored.
@@ -78,16 +88,9 @@ impl ChangeTo<'_> {
     ) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
-        let id = &entry.command.id;
-        let outside = entry.outside;
-        let first_open = self.conversation.open_first_seq();
+        let identity = self.identity_of_event(instances[0])?;
         let mut events = self.log().events();
-        let event_ms = events.get(instances[0])?.inserted_at_ms;
-        let identity = entry.identity_of(self.conversation)?.map(|of| Identity { event_ms, ..of });
         let mut placeholders = Vec::new();
-        let mut runs = Vec::<EventRun>::new();
-        let mut idempotency_put = Vec::new();
-        let mut event_ids = Vec::new();
         for &instance in instances {
             let Some(redacted) = events.get(instance)?.with_body_of(placeholder, entry.locations[0]) else {
                 if instance != seq {
@@ -97,18 +100,9 @@ impl ChangeTo<'_> {
                 let message = format!("event {seq} has more or fewer parts than its placeholder");
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
             };
-            if instance < first_open && runs.last().is_none_or(|run| run.first_seq() != run_of(instance)) {
-                runs.push(EventRun::clone(&*outside.event_run(id, run_of(instance))?));
-            }
-            if let Some(meta) = runs.last_mut().and_then(|run| run.meta_mut(instance)) {
-                meta.clone_from(&redacted);
-            }
-            idempotency_put.extend(self.request_of(instance)?);
-            if self.conversation.events_with_id() > 0 {
-                event_ids.extend(outside.event_ids(id, instance..instance + 1)?);
-            }
             placeholders.push((instance, redacted));
         }
+        let Replacing { runs, requests, mut event_ids } = self.replacing(&placeholders)?;
         event_ids.iter_mut().for_each(|(_, own)| own.content = EventId::ERASED);
         let redacted = Vec::from_iter(placeholders.iter().map(|(seq, _)| *seq));
         let ended = if ends_summaries { self.summaries_repeating(&redacted)? } else { None };
@@ -124,12 +118,6 @@ impl ChangeTo<'_> {
         let mut full_changes = Vec::new();
         for (seq, redacted) in placeholders {
             let conversation = &mut *self.conversation;
-            if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
-                **leading = redacted.clone();
-            }
-            if let Some(at) = seq.checked_sub(first_open) {
-                conversation.open[at as usize] = redacted;
-            }
             if let Some(annotations) = &mut conversation.annotations {
                 annotations.patches.0.remove(&seq);
             }
@@ -137,19 +125,62 @@ impl ChangeTo<'_> {
             if conversation.awaited_calls().any(|call| call == seq) {
                 conversation.interrupt_calls(seq);
             }
-            full_changes.extend(self.record(ChangeKind::Redacted { seq }));
-            let version = self.conversation.version();
-            self.conversation.replies.redact(seq, version, entry.command.now_ms);
+            full_changes.extend(self.replace_message(seq, redacted, ChangeKind::Redacted { seq }));
         }
         Ok(Effects {
             changed: true,
             replaced_events: runs,
             replaced_changes,
             full_changes,
-            idempotency_put,
+            idempotency_put: requests,
             event_ids,
             ..self.redacted_outcome(instances[0], summaries, identity)
         })
+    }
+
+    pub(super) fn identity_of_event(&self, seq: u64) -> Result<Option<Identity>, HistoryError> {
+        let event_ms = self.log().events().get(seq)?.inserted_at_ms;
+        Ok(self.entry.identity_of(self.conversation)?.map(|of| Identity { event_ms, ..of }))
+    }
+
+    /// Reads what changes outside the record when these events get new messages. They are sorted by seq.
+    pub(super) fn replacing(&self, messages: &[(u64, MessageMeta)]) -> Result<Replacing, HistoryError> {
+        let Applying { command: Command { id, .. }, outside, .. } = *self.entry;
+        let first_open = self.conversation.open_first_seq();
+        let Replacing { mut runs, mut requests, mut event_ids } = Replacing::default();
+        for &(seq, ref message) in messages {
+            if seq < first_open && runs.last().is_none_or(|run| run.first_seq() != run_of(seq)) {
+                runs.push(EventRun::clone(&*outside.event_run(id, run_of(seq))?));
+            }
+            if let Some(meta) = runs.last_mut().and_then(|run| run.meta_mut(seq)) {
+                meta.clone_from(message);
+            }
+            requests.extend(self.request_of(seq)?);
+            if self.conversation.events_with_id() > 0 {
+                event_ids.extend(outside.event_ids(id, seq..seq + 1)?);
+            }
+        }
+        Ok(Replacing { runs, requests, event_ids })
+    }
+
+    /// Puts an event's new message into the record, records the `change`, and drops the chunks of its reply.
+    pub(super) fn replace_message(
+        &mut self,
+        seq: u64,
+        message: MessageMeta,
+        change: ChangeKind,
+    ) -> Vec<ChangeRun> {
+        let conversation = &mut *self.conversation;
+        if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
+            **leading = message.clone();
+        }
+        if let Some(at) = seq.checked_sub(conversation.open_first_seq()) {
+            conversation.open[at as usize] = message;
+        }
+        let full_changes = self.record(change);
+        let version = self.conversation.version();
+        self.conversation.replies.redact(seq, version, self.entry.command.now_ms);
+        full_changes
     }
 
     /// The ranges of the summaries in force that cover one of these events.
@@ -162,7 +193,7 @@ impl ChangeTo<'_> {
     }
 
     /// The erasure record names the `original`, since every backup that has the message has that instance.
-    fn redacted_outcome(
+    pub(super) fn redacted_outcome(
         &self,
         original: u64,
         summaries: Vec<(u64, u64)>,

@@ -4,7 +4,6 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::apply::Applying;
-use super::command::{OLDEST_PROTOCOL, PROTOCOL_21};
 use super::replies::turns::IfReplying;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer};
@@ -98,13 +97,8 @@ impl Guard {
     }
 
     /// The version that the conversation's generation must have had, if the guard names one.
-    pub fn oldest_version(&self) -> Option<u64> {
+    fn oldest_version(&self) -> Option<u64> {
         self.since.into_iter().chain(self.transcript).min()
-    }
-
-    /// The oldest version of the peer protocol whose nodes can read this guard.
-    pub fn required_protocol(&self) -> u16 {
-        if self.oldest_version().is_some() { PROTOCOL_21 } else { OLDEST_PROTOCOL }
     }
 
     /// Rejects a command for an earlier generation. Unlike the other preconditions, this one also applies to

@@ -6,13 +6,14 @@
 //! | A call gets no result if | Checked when | By |
 //! | --- | --- | --- |
 //! | its reply was stopped, has failed or was abandoned | the reply ends; a message is queued | `replies::finish`; `broken_off_upto`, and the proposer once the record has forgotten the reply |
-//! | its turn was stopped | the stop is applied; a message is queued | `stop_turn`; `stopped_upto` |
+//! | its turn was stopped, or has lost its last lease | that is applied; a message is queued | `give_up_turn`; `stopped_upto` |
 //! | it was redacted | the redaction is applied; a message is queued | `erase`; `redacted_upto` |
 //! | it has run or was denied, and that answer has left the transcript | a message is queued; a command copies or removes events | [`Log::closed_calls`] |
 //! | it lies before the last round, or before a result that has lost its call | the same | `passed_upto` |
 //! | it is a placeholder that a fork has inherited | the same | `placeholders_upto` |
 //!
-//! Under older [rules](super::rules), the last three rows apply in part or not at all.
+//! Under older [rules](super::rules), the last three rows apply in part or not at all. The first does not
+//! apply to an abandoned reply whose turn [another worker takes up](super::obligation).
 
 use super::apply::{ChangeTo, Effects};
 use super::command::Action;
@@ -23,31 +24,47 @@ use crate::record::description::Status;
 use crate::record::history::Log;
 use crate::record::queue::{QueueChange, QueueState};
 use crate::record::rejection::Stopped;
-use crate::record::runs::{ChangeKind, HistoryError};
+use crate::record::runs::{ChangeKind, ChangeRun, HistoryError};
 use crate::replies::ReplyStatus;
 
 impl ChangeTo<'_> {
-    /// Stops the turn, once its proposer has stopped the open replies. If tools are running, this adds a
-    /// version, so that the worker's next write fails on `if_transcript`. The tools' results are still
-    /// accepted.
+    /// Stops the turn, once its proposer has stopped the open replies.
     pub(super) fn stop_turn(&mut self) -> Result<Effects, Stopped> {
         self.check_no_reply(None)?;
-        let conversation = &mut *self.conversation;
-        if conversation.status != Status::Active || conversation.awaited_calls().next().is_none() {
+        let conversation = &*self.conversation;
+        let has_turn = conversation.awaited_calls().next().is_some() || conversation.obligation().is_some();
+        if conversation.status != Status::Active || !has_turn {
             return Ok(self.wrote(0, false));
         }
-        conversation.interrupt_calls(conversation.last_seq);
-        let full_changes = self.record(ChangeKind::Queue(QueueChange::Stopped));
+        let full_changes = self.give_up_turn();
         Ok(Effects { full_changes, ..self.wrote(0, true) })
+    }
+
+    /// Gives up the awaited calls. This adds a version, so that a worker's next write fails on
+    /// `if_transcript`. The tools' results are still accepted.
+    pub(super) fn give_up_turn(&mut self) -> Vec<ChangeRun> {
+        self.conversation.interrupt_calls(self.conversation.last_seq);
+        self.record(ChangeKind::Queue(QueueChange::Stopped))
     }
 
     /// The seq up to which calls will get no result, for a message that is about to be queued.
     pub(super) fn interrupted_when_queuing(&self, seen_by_proposer: u64) -> Result<u64, HistoryError> {
-        let Some(oldest) = self.conversation.awaited_calls().min() else { return Ok(NO_CALL) };
+        if self.conversation.awaited_calls().next().is_none() {
+            return Ok(NO_CALL);
+        }
         let closed = if self.rules().follows_copies() { self.closed_upto(self.log())? } else { NO_CALL };
         let seen_by_proposer = seen_by_proposer.min(self.conversation.last_seq);
-        let ended = self.broken_off_upto()?.max(self.stopped_upto(oldest)?);
-        Ok(closed.max(self.redacted_upto()?).max(ended).max(seen_by_proposer))
+        Ok(closed.max(self.redacted_upto()?).max(self.ended_upto()?).max(seen_by_proposer))
+    }
+
+    /// The seq up to which calls get no result by the first two rows of the module's table.
+    pub(super) fn ended_upto(&self) -> Result<u64, HistoryError> {
+        // A turn that has lost a worker goes on. The queue has noted what was given up before that turn.
+        let goes_on = self.conversation.losses_so_far() > 0;
+        match self.conversation.awaited_calls().min() {
+            Some(oldest) if !goes_on => Ok(self.broken_off_upto()?.max(self.stopped_upto(oldest)?)),
+            _ => Ok(NO_CALL),
+        }
     }
 
     /// Gives up the calls that the queue waits for, if this command has closed them.
@@ -64,7 +81,7 @@ impl ChangeTo<'_> {
             _ => action.write().is_some_and(|it| !it.copies.is_empty() || checks_losses && it.may_rewind()),
         };
         let conversation = &mut *self.conversation;
-        let waits = conversation.queue_state() == Some(QueueState::AwaitsResults);
+        let waits = conversation.state_of_messages() == Some(QueueState::AwaitsResults);
         // Skip a fork that lacks records. It rejects new copies, but a retry can still get here.
         if may_close && waits && conversation.unanswered().is_some() && !conversation.lacks_records() {
             let history = PendingHistory { effects, stored: self.entry.outside };

@@ -7,24 +7,22 @@
 //! | a turn was stopped, or has ended without output | metadata, a rating, settings or a queued message |
 //! | | a late result of an earlier turn's call, which must not end the current turn |
 //!
+//! The rejection says whether the transcript was *rewritten*, in which case a worker drops its tools'
+//! results. A redaction that leaves the open calls alone does not count, since the queue still awaits them.
+//!
 //! The answer is derived from the recorded history, so the record needs no field for it, and it is the same
 //! after a snapshot, a trim or a restore.
 
-use crate::messages::kinds::is_silent;
-use crate::messages::part::inspect_part;
 use crate::messages::side::{Side, user_speaks};
+use crate::record::closed_calls::Checked;
 use crate::record::history::{Events, Log};
 use crate::record::queue::QueueChange;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{Change, ChangeKind, HistoryError};
+use crate::record::transcript::Transcript;
 
 /// An older version counts as changed, which bounds the history that one command reads.
 pub const MAX_TRANSCRIPT_AGE: u64 = 10_000;
-
-/// Whether a message with these parts is a note, which no model reads.
-pub fn is_note<'p>(parts: impl IntoIterator<Item = &'p str>) -> bool {
-    parts.into_iter().all(|part| inspect_part(part).is_ok_and(|facts| is_silent(&facts.kind)))
-}
 
 impl Log<'_> {
     /// Rejects unless the transcript is as it was at `version`, which is not of an earlier generation. What
@@ -48,6 +46,7 @@ impl Log<'_> {
         let seen_seq = self.last_seq_at(first - 1)?;
         let mut seq = seen_seq;
         let mut has_changed = false;
+        let mut redacted = Vec::new();
         for version in first..=conversation.version {
             let is_next =
                 |read: &Result<_, _>| !matches!(read, Ok((_, Change { version: at, .. })) if *at > version);
@@ -57,12 +56,23 @@ impl Log<'_> {
                 _ if is_own(version) => {}
                 None => has_changed = has_changed || is_news(&mut events, seq, seen_seq)?,
                 Some(ChangeKind::Queue(QueueChange::Answered | QueueChange::Stopped)) => has_changed = true,
-                Some(ChangeKind::Redacted { .. }) => return moved_on(true),
+                Some(ChangeKind::Redacted { seq }) => redacted.push(seq),
                 Some(change) if change.gap().is_some() => return moved_on(true),
                 Some(_) => {}
             }
         }
+        if !redacted.is_empty() {
+            return moved_on(!self.keeps_open_calls(first - 1, &redacted)?);
+        }
         if has_changed { moved_on(false) } else { Ok(()) }
+    }
+
+    /// Whether calls were open at this version of the record, and none of them is among the redacted events.
+    fn keeps_open_calls(self, version: u64, redacted: &[u64]) -> Result<bool, HistoryError> {
+        let waiting = self.waiting(&Transcript::at(self, version)?, Checked::All)?;
+        let Some(&(newest, _)) = waiting.first() else { return Ok(false) };
+        // A redacted call is no longer among those that wait, so ask the record for it.
+        Ok(self.conversation.calls.unresolved_beside(newest).all(|seq| !redacted.contains(&seq)))
     }
 }
 

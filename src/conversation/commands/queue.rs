@@ -22,7 +22,6 @@ use super::write::Write;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 use crate::messages::message::{Location, NewMessage};
-use crate::messages::part::ToolRef;
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::queue::{Joined, Queue, QueueChange, QueueState, Queued};
@@ -52,8 +51,7 @@ impl Write {
     /// Whether it has a user message together with a tool call or a result. Such a write cannot be queued:
     /// the message would wait for the result that is queued with it.
     pub fn mixes_turn_and_tools(&self) -> bool {
-        let uses_tools = |message: &NewMessage| message.parts.iter().any(|part| part.tool != ToolRef::None);
-        self.messages.iter().any(begins_turn) && self.messages.iter().any(uses_tools)
+        self.begins_turn() && self.uses_tools()
     }
 
     /// The position of its first user message, if that has no ID and the write only appends. Apply cannot
@@ -226,9 +224,10 @@ impl ChangeTo<'_> {
         if is_exempt || effects.erased.is_some() {
             return Ok(());
         }
+        self.conversation.end_void_obligation();
         self.drop_appended(effects);
         self.interrupt_closed_calls(effects)?;
-        if self.conversation.queue_state() == Some(QueueState::Due) {
+        if self.conversation.state_of_messages() == Some(QueueState::Due) {
             self.join(effects)?;
         }
         Ok(())
@@ -255,6 +254,7 @@ impl ChangeTo<'_> {
             return Ok(());
         };
         let last_at = self.conversation.version;
+        queue.obligation.take_if(|obligation| !obligation.outlasts_join());
         let first_seq = self.conversation.last_seq + 1;
         effects.full_changes.extend(self.record(ChangeKind::Queue(QueueChange::Joined)));
         for request in std::mem::take(&mut queue.waiting).chunk_by(|a, b| a.0.number == b.0.number) {

@@ -11,12 +11,12 @@ use super::compaction::check_room;
 use super::outcome::Outcome;
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::pairing::PAIR_REACH;
-use crate::messages::side::user_speaks;
+use crate::messages::side::{Side, user_speaks};
 use crate::record::gaps::Gaps;
-use crate::record::in_force::summaries_without;
+use crate::record::in_force::{summaries_lifting, summaries_without};
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::relations::{Relation, RelationKind};
-use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
+use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, HistoryError, Summary};
 use crate::record::state::Counted;
 
 /// What a removal also removes from other branches.
@@ -105,20 +105,47 @@ impl ChangeTo<'_> {
     }
 
     /// Removes a range of the transcript. A summary that covers part of the range is lifted, since it may
-    /// repeat that part.
+    /// repeat that part. So is one that has read a removed user message as its task.
     pub(super) fn remove(&mut self, range: (u64, u64), along: Along) -> Result<Effects, Stopped> {
         let log = self.log();
         let others = self.removed_along(range, &log.transcript()?.skipped, along)?;
-        let mut full_changes = if self.cut_summary(range.0, range.1).is_some() {
-            let summaries = summaries_without(range, log)?;
-            check_room(&summaries, 0..0, &[], Counted::Summaries)?;
-            self.remove_summarised(range, summaries)
-        } else {
-            self.summarise(range, &[], &[])
+        let lifted = self.summary_of_task(range)?;
+        let is_cut = self.cut_summary(range.0, range.1).is_some();
+        let after_lift = lifted.map(|from_seq| summaries_lifting(from_seq, log)).transpose()?;
+        let after_removal =
+            (is_cut || lifted.is_some()).then(|| summaries_without(range, lifted, log)).transpose()?;
+        if let Some(summaries) = &after_removal {
+            check_room(summaries, 0..0, &[], Counted::Summaries)?;
+        }
+        let mut full_changes = match lifted.zip(after_lift) {
+            Some((from_seq, summaries)) => self.lift_summaries(from_seq, summaries),
+            None => Vec::new(),
         };
+        full_changes.extend(match after_removal.filter(|_| is_cut) {
+            Some(summaries) => self.remove_summarised(range, summaries),
+            None => self.summarise(range, &[], &[]),
+        });
         full_changes.extend(others.into_iter().flat_map(|other| self.record(ChangeKind::Related(other))));
         let version = self.conversation.version();
         Ok(Effects { changed: true, full_changes, ..Effects::of(Outcome::Compacted { version }) })
+    }
+
+    /// The seq after `range`, if the range ends with a user message and a summary that begins there would
+    /// stay.
+    fn summary_of_task(&self, range: (u64, u64)) -> Result<Option<u64>, HistoryError> {
+        let (log, from_seq) = (self.log(), range.1 + 1);
+        let is_summarised = |it: &Summary| !it.is_gap() && (it.from_seq..=it.to_seq).contains(&from_seq);
+        let is_lifted = self.rules().reaches_all_summaries()
+            && self.conversation.summaries.iter().any(is_summarised)
+            && log.events().get(range.1)?.side() == Some(Side::User)
+            && summaries_without(range, None, log)?.iter().any(is_summarised);
+        Ok(is_lifted.then_some(from_seq))
+    }
+
+    /// Lifts the summaries that begin at `from_seq`. `summaries` are the ones in force afterwards.
+    pub(super) fn lift_summaries(&mut self, from_seq: u64, summaries: Vec<Summary>) -> Vec<ChangeRun> {
+        self.conversation.summaries = summaries;
+        self.record(ChangeKind::LiftedSummaries { from_seq })
     }
 
     /// Removes a range that a summary partly covers. `summaries` are the ones in force afterwards.

@@ -14,7 +14,7 @@ use crate::record::description::Status;
 use crate::record::event_ids::EventId;
 use crate::record::history::Log;
 use crate::record::idempotency::{IdempotencyRecord, MAX_KEYS};
-use crate::record::in_force::summaries_without;
+use crate::record::in_force::{summaries_lifting, summaries_without};
 use crate::record::metadata;
 use crate::record::queue::QueueChange;
 use crate::record::rejection::{Rejection, Stopped};
@@ -91,6 +91,7 @@ fn restored(
     effects.event_ids.clone_from(&restore.event_ids);
     if !restore.queued.is_empty() {
         conversation.restore_queued(&restore.queued, locations)?;
+        conversation.interrupt_calls(restore.interrupted_upto.min(conversation.last_seq));
         if let Some(queue) = conversation.queue.as_mut().filter(|_| entry.command.rules.tracks_unanswered()) {
             queue.track();
         }
@@ -213,6 +214,11 @@ impl ChangeTo<'_> {
             }
             ChangeKind::Metadata => self.record(ChangeKind::Metadata),
             ChangeKind::EndedSummary => self.record(ChangeKind::EndedSummary),
+            ChangeKind::Queue(QueueChange::Due) => {
+                let full = self.make_due();
+                self.conversation.unanswered().into_iter().for_each(|it| it.phase = Phase::Restoring);
+                full
+            }
             ChangeKind::Queue(change) => {
                 let full = self.record(ChangeKind::Queue(*change));
                 if *change == QueueChange::Joined && self.rules().tracks_unanswered() {
@@ -229,7 +235,7 @@ impl ChangeTo<'_> {
                 self.has_event(*to_seq)?;
                 let history = PendingHistory { effects, stored: self.entry.outside };
                 let range = (*from_seq, *to_seq);
-                let summaries = summaries_without(range, Log { history: &history, ..self.log() })?;
+                let summaries = summaries_without(range, None, Log { history: &history, ..self.log() })?;
                 self.remove_summarised(range, summaries)
             }
             ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement }) => {
@@ -262,6 +268,16 @@ impl ChangeTo<'_> {
             ChangeKind::Redacted { seq } => {
                 self.has_event(*seq)?;
                 self.record(ChangeKind::Redacted { seq: *seq })
+            }
+            &ChangeKind::RedactedQuote { seq, of_seq } => {
+                self.has_event(seq)?;
+                self.has_event(of_seq)?;
+                self.record(ChangeKind::RedactedQuote { seq, of_seq })
+            }
+            &ChangeKind::LiftedSummaries { from_seq } => {
+                let history = PendingHistory { effects, stored: self.entry.outside };
+                let summaries = summaries_lifting(from_seq, Log { history: &history, ..self.log() })?;
+                self.lift_summaries(from_seq, summaries)
             }
             ChangeKind::Related(relation) => {
                 self.has_event(relation.to_seq)?;

@@ -18,7 +18,6 @@ pub struct RetentionPeriod {
     pub after_ms: u64,
     /// The conversation does not expire until at least this long after the command.
     pub grace_ms: u64,
-    /// A period with keys needs peer protocol 21.
     pub keys: RetentionKeys,
 }
 
@@ -153,7 +152,6 @@ mod tests {
 
     #[test]
     fn a_changed_value_of_one_of_its_keys_cancels_the_period() {
-        assert_eq!(retain_by(90, &["plan"]).required_protocol(), crate::PROTOCOL_21);
         let changes: [fn(&'static str) -> Action; 4] = [
             |json| Action::Put(Put { metadata: Some(json.into()), ..Put::default() }),
             |json| Action::PatchMetadata { patch: json.into() },

@@ -15,8 +15,10 @@ pub enum Rules {
     Protocol15,
     /// Releases 0.5.0 and 0.6.0.
     Protocol16,
-    /// Since release 0.7.0.
+    /// Releases 0.7.0 to 0.10.0.
     Protocol18,
+    /// Since release 0.11.0.
+    Protocol22,
 }
 
 impl Rules {
@@ -74,5 +76,11 @@ impl Rules {
     /// The record of an erasure or a redaction has the identity of what was destroyed.
     pub(super) fn identifies_erased(self) -> bool {
         self >= Rules::Protocol18
+    }
+
+    /// A removal also lifts the summaries that have read a removed user message as their task. A redaction
+    /// also ends the summaries that have absorbed one that it ends.
+    pub(super) fn reaches_all_summaries(self) -> bool {
+        self >= Rules::Protocol22
     }
 }

@@ -21,6 +21,7 @@ use crate::record::description::Status;
 use crate::record::event_ids::{EventId, read_event_ids, write_event_ids};
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
+use crate::record::obligation::Obligation;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{ChangeKind, ChangeRun};
 
@@ -50,6 +51,10 @@ pub struct Write {
     /// Earlier events to append again, between the messages. If there are any, every message is appended too,
     /// and the outcome has the seqs of both.
     pub copies: Copies,
+    /// Makes a reply due, unless the write is a retry. Such a write does not close. Implies `takes_turn`.
+    pub due: bool,
+    /// An open reply is in the write's way, as if it had a user message.
+    pub takes_turn: bool,
 }
 
 /// For this long after a client has erased a conversation, no write creates it again. The write's sender may
@@ -153,19 +158,31 @@ impl ChangeTo<'_> {
             return Ok(Effects { changed: changed || effects.changed, ..effects });
         }
         self.check_turn_of(plan.all_appended(&write.messages), plan.keeps)?;
+        let is_news = appended > 0 || rewinds;
+        if is_news && write.needs_turn() {
+            self.check_turn(plan.keeps)?;
+        }
         check(self, plan.keeps)?;
         if !rewinds {
             self.check_none_queued(plan.all_appended(&write.messages), &write.event_ids)?;
         }
+        let makes_due = is_news && write.due;
         let versions = appended
             + plan.relation_count()
-            + [metadata.is_some(), rewinds, closes].into_iter().filter(|is| *is).count();
+            + [metadata.is_some(), rewinds, makes_due, closes].into_iter().filter(|is| *is).count();
         let remembered =
             self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
+        let kept = self.conversation.obligation_kept_by(write).filter(|_| rewinds);
         // Nothing is rejected from here on.
         let mut full_changes = self.set_metadata(metadata);
         let mut effects = self.carry_out(plan, &write.messages);
         full_changes.append(&mut effects.full_changes);
+        if let Some(Obligation { stage, losses }) = kept {
+            self.conversation.set_obligation(stage, losses);
+        }
+        if makes_due {
+            full_changes.extend(self.make_due());
+        }
         if closes {
             full_changes.extend(self.tombstone().full_changes);
         }
@@ -213,7 +230,12 @@ const KEEPS_IDS: u64 = 1 << 7;
 const HAS_COPIES: u64 = 1 << 8;
 const QUEUES: u64 = 1 << 11;
 const DECLARES_COPIES: u64 = 1 << 13;
+/// This flag and the next were added in peer protocol 22.
+const MAKES_DUE: u64 = 1 << 14;
+const TAKES_TURN: u64 = 1 << 15;
 const KNOWN: u64 = DECLARES_COPIES
+    | MAKES_DUE
+    | TAKES_TURN
     | HAS_COPIES
     | HAS_EVENT_IDS
     | HAS_KEY
@@ -228,6 +250,10 @@ const KNOWN: u64 = DECLARES_COPIES
 impl Write {
     pub fn may_rewind(&self) -> bool {
         self.rewind_to.is_some() || self.replace
+    }
+
+    pub(crate) fn needs_turn(&self) -> bool {
+        self.due || self.takes_turn
     }
 
     pub fn changes_transcript(&self) -> bool {
@@ -255,6 +281,8 @@ impl Write {
             | of(self.replace, REPLACES)
             | of(self.queue.is_some(), QUEUES)
             | of(self.keep_ids, KEEPS_IDS)
+            | of(self.due, MAKES_DUE)
+            | of(self.takes_turn, TAKES_TURN)
             | of(self.copies.declared.is_some(), DECLARES_COPIES)
             | of(!self.copies.is_empty(), HAS_COPIES)
     }
@@ -314,6 +342,8 @@ impl Write {
             rewind_to: if has(REWINDS) { Some(rewind::decoded(input.varint()?)) } else { None },
             replace: has(REPLACES),
             keep_ids: has(KEEPS_IDS),
+            due: has(MAKES_DUE),
+            takes_turn: has(TAKES_TURN),
             copies: if has(HAS_COPIES) {
                 Copies::read_from(input, count, has(DECLARES_COPIES), base, locations)?
             } else {

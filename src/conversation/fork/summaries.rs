@@ -54,7 +54,9 @@ impl Inherited {
             if let ChangeKind::Redacted { seq } = kind {
                 redacted.insert(seq);
             }
-            if rewound_at.is_some_and(|rewound_at| version >= rewound_at) {
+            // A removal counts whenever it was made, and so do the summaries that it has lifted.
+            let is_lift = matches!(kind, ChangeKind::LiftedSummaries { .. });
+            if !is_lift && rewound_at.is_some_and(|rewound_at| version >= rewound_at) {
                 continue;
             }
             if let Some(ChangedRange::Summarised(summary)) = kind.range() {

@@ -2,7 +2,6 @@
 
 pub(crate) mod codec;
 pub(crate) mod hints;
-pub(crate) mod interactions;
 pub(crate) mod kinds;
 pub(crate) mod message;
 pub(crate) mod pairing;

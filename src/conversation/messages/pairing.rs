@@ -215,6 +215,14 @@ impl RecentCalls {
         self.calls.iter().filter(|call| !call.resolved && call.exchange == self.exchange).map(|call| call.seq)
     }
 
+    /// The seqs of the unresolved calls of the exchange that has a call at `seq`.
+    pub(crate) fn unresolved_beside(&self, seq: u64) -> impl Iterator<Item = u64> {
+        let exchange = self.calls.iter().find(|call| call.seq == seq).map(|call| call.exchange);
+        let unresolved =
+            self.calls.iter().filter(move |call| !call.resolved && Some(call.exchange) == exchange);
+        unresolved.map(|call| call.seq)
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         self.calls.capacity() * size_of::<RecentCall>()
     }

@@ -57,6 +57,12 @@ pub struct Description {
     /// The operator's retention period. Only listings set it, because it changes without a version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
+    /// How many workers the turn has lost, if any. Only listings set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub losses: Option<u32>,
+    /// See [`Conversation::due_since_ms`]. Only listings set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_since_ms: Option<u64>,
 }
 
 impl Conversation {
@@ -77,6 +83,8 @@ impl Conversation {
             is_replying: false,
             queue: None,
             retention: None,
+            losses: None,
+            due_since_ms: None,
         }
     }
 
@@ -86,6 +94,8 @@ impl Conversation {
             is_replying: self.open_replies() > 0,
             queue: self.queue_state(),
             retention: self.retention(),
+            losses: Some(self.losses()).filter(|losses| *losses > 0),
+            due_since_ms: self.due_since_ms(),
             ..self.describe()
         }
     }

@@ -132,15 +132,22 @@ impl<E> StreamedVersion<E> {
             ChangeKind::Settings(_)
             | ChangeKind::Metadata
             | ChangeKind::EndedSummary
+            | ChangeKind::LiftedSummaries { .. }
             | ChangeKind::Overflow { .. }
-            | ChangeKind::Queue(QueueChange::Answered | QueueChange::Stopped) => Self::Settings { version },
+            | ChangeKind::Queue(QueueChange::Answered | QueueChange::Stopped | QueueChange::Due) => {
+                Self::Settings { version }
+            }
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {
                 Self::Compaction { version, from_seq, to_seq, removed: change.gap().is_some() }
             }
             ChangeKind::Tombstoned => Self::Tombstoned { version },
             ChangeKind::Queue(change) => Self::Queue { version, change },
             ChangeKind::Rewound { from_seq, to_seq } => Self::Rewound { version, from_seq, to_seq },
-            ChangeKind::Redacted { seq } => Self::Redacted { version, seq },
+            // A quote is reported as another redaction of its source, or followers would discard the whole
+            // event.
+            ChangeKind::Redacted { seq } | ChangeKind::RedactedQuote { of_seq: seq, .. } => {
+                Self::Redacted { version, seq }
+            }
         })
     }
 

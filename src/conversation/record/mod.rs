@@ -6,7 +6,7 @@
 //! | History that has left the record | `runs`, `outline`, `history`, `losses`, `in_force` |
 //! | The transcript and its branches | `transcript`, `gaps`, `tree`, `removals`, `relations`, `identity`, `closed_calls` |
 //! | Retries | `idempotency`, `event_ids` |
-//! | Turns | `replies`, `queue`, `unanswered`, `checkpoints` |
+//! | Turns | `replies`, `queue`, `unanswered`, `obligation`, `checkpoints` |
 //! | Forks | `origin`, `pins` |
 //! | Reads | `description`, `log`, `edits`, `rewrite`, `base`, `fingerprint`, `recounted` |
 //! | Why a command changes nothing | `rejection` |
@@ -29,6 +29,7 @@ pub(crate) mod in_force;
 pub(crate) mod log;
 pub(crate) mod losses;
 pub(crate) mod metadata;
+pub(crate) mod obligation;
 pub(crate) mod origin;
 pub(crate) mod outline;
 pub(crate) mod pins;

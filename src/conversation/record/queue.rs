@@ -13,12 +13,15 @@ use serde::{Deserialize, Serialize};
 use super::description::Status;
 use super::event_ids::EventId;
 use super::idempotency::Idempotency;
-use super::unanswered::Unanswered;
+use super::obligation::{Obligation, Stage};
+use super::runs::ChangeKind;
+use super::unanswered::{Phase, Unanswered};
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list, write_some};
 use crate::messages::codec::{FrameLocation, read_one_message, write_messages};
 use crate::messages::message::{Location, NewMessage};
 use crate::messages::part::{MAX_PARTS, PartMeta};
+use crate::messages::side::Side;
 use crate::replies::codec::{read_location, write_location};
 
 /// Maximum number of messages in a queue. Together they may have as many parts as one message.
@@ -52,6 +55,7 @@ pub(crate) struct Queue {
     /// as long as `joined` is set. The queue keeps this choice, so that plain appends need not name any
     /// rules.
     pub(crate) unanswered: Option<Unanswered>,
+    pub(crate) obligation: Option<Obligation>,
 }
 
 /// Messages that have joined the transcript since the conversation last went on.
@@ -70,9 +74,11 @@ pub(crate) struct Joined {
 pub enum QueueState {
     AwaitsReply,
     AwaitsResults,
-    /// No reply is in progress and no tool result is awaited, so the queued messages can join the transcript.
-    /// The application must reply to them.
+    /// No reply is in progress, and the application must begin one: for messages that were queued, or for a
+    /// turn that has opted in.
     Due,
+    /// A turn that has opted in has ended without an answer. Added in peer protocol 22.
+    Failed,
 }
 
 /// A version that changed the queue. Streams and archives have this form of it.
@@ -92,6 +98,9 @@ pub enum QueueChange {
     /// The turn was stopped while tool calls awaited their results. The queue waits for those calls no
     /// longer. Streams report it as they do `Answered`. Added in peer protocol 21.
     Stopped,
+    /// A reply to the preceding events is due. Streams report it as they do `Answered`. Added in peer
+    /// protocol 22.
+    Due,
 }
 
 /// A queue with the bodies of its messages.
@@ -101,6 +110,8 @@ pub struct QueuePage {
     pub version: u64,
     pub state: Option<QueueState>,
     pub messages: Vec<Queued>,
+    /// See [`Conversation::losses`]. `None` unless a turn [has opted in](Conversation::has_obligation).
+    pub losses: Option<u32>,
 }
 
 impl Queue {
@@ -131,6 +142,20 @@ impl Queue {
         })
     }
 
+    pub(crate) fn follow_event(&mut self, seq: u64, side: Option<Side>) {
+        self.unanswered.iter_mut().for_each(|unanswered| unanswered.follow_event(seq, side));
+        self.obligation.take_if(|obligation| !obligation.outlasts_event(side));
+    }
+
+    pub(crate) fn follow_change(&mut self, change: &ChangeKind) {
+        self.unanswered.iter_mut().for_each(|unanswered| unanswered.follow_change(change));
+        self.obligation.take_if(|obligation| !obligation.outlasts_change(change));
+    }
+
+    fn is_restoring(&self) -> bool {
+        self.unanswered.as_ref().is_some_and(|unanswered| unanswered.phase != Phase::Live)
+    }
+
     fn needs_reply(&self) -> bool {
         !self.waiting.is_empty() || self.unanswered.as_ref().is_none_or(Unanswered::is_due)
     }
@@ -156,8 +181,21 @@ impl Conversation {
         self.queue.as_mut()?.unanswered.as_mut()
     }
 
-    /// `None` if no message waits to join the transcript, or for a reply to begin.
+    /// The state that clients see. `None` if nothing waits, is due or has failed.
     pub fn queue_state(&self) -> Option<QueueState> {
+        let queue = self.queue.as_ref()?;
+        let of_messages = self.state_of_messages();
+        let is_idle = || self.status == Status::Active && self.open_replies() == 0 && !queue.is_restoring();
+        match self.stage() {
+            // The calls of a lost worker still hold the messages, but another worker must resolve them.
+            Some(Stage::Due { .. }) if is_idle() => Some(QueueState::Due),
+            Some(Stage::Failed) if is_idle() => of_messages.or(Some(QueueState::Failed)),
+            _ => of_messages,
+        }
+    }
+
+    /// `None` if no queued message waits to join the transcript, or for a reply to begin.
+    pub(crate) fn state_of_messages(&self) -> Option<QueueState> {
         let queue = self.queue.as_ref().filter(|queue| queue.needs_reply())?;
         let hold = self.hold(queue.interrupted_upto);
         match self.status {
@@ -183,6 +221,17 @@ impl Conversation {
             let around = self.summaries.partition_point(|summary| summary.to_seq < *seq);
             self.summaries.get(around).is_none_or(|summary| summary.from_seq > *seq)
         })
+    }
+
+    /// The queue has given up the calls up to this seq.
+    pub fn interrupted_upto(&self) -> u64 {
+        self.queue.as_ref().map_or(0, |queue| queue.interrupted_upto)
+    }
+
+    /// The seqs of the awaited calls that the queue has not given up.
+    pub(crate) fn open_calls(&self) -> impl Iterator<Item = u64> {
+        let interrupted_upto = self.interrupted_upto();
+        self.awaited_calls().filter(move |seq| *seq > interrupted_upto)
     }
 
     /// Notes that the calls up to this seq will get no result.
@@ -217,7 +266,7 @@ impl Conversation {
     pub(crate) fn drop_empty_queue(&mut self) {
         self.queue.take_if(|queue| {
             let is_answered = queue.unanswered.as_ref().is_none_or(Unanswered::is_empty);
-            queue.waiting.is_empty() && queue.joined.is_none() && is_answered
+            queue.waiting.is_empty() && queue.joined.is_none() && is_answered && queue.obligation.is_none()
         });
     }
 }
@@ -266,11 +315,15 @@ impl Queue {
             write_location(out, location);
         });
         out.varint(self.interrupted_upto);
-        out.u8(u8::from(self.joined.is_some()) | u8::from(self.unanswered.is_some()) << 1);
+        let flags = u8::from(self.joined.is_some())
+            | u8::from(self.unanswered.is_some()) << 1
+            | u8::from(self.obligation.is_some()) << 2;
+        out.u8(flags);
         if let Some(Joined { first_at, last_at, seqs }) = &self.joined {
             [*first_at, *last_at, seqs.start, seqs.end].into_iter().for_each(|number| out.varint(number));
         }
         self.unanswered.iter().for_each(|unanswered| unanswered.write_to(out));
+        self.obligation.iter().for_each(|obligation| obligation.write_to(out));
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Queue, CodecError> {
@@ -279,26 +332,28 @@ impl Queue {
             queue.push(Queued::read_from(input, FrameLocation::default())?.0, read_location(input)?);
         }
         queue.interrupted_upto = input.varint()?;
-        let flags @ ..4 = input.u8()? else { return Err(CodecError::Invalid("flag")) };
+        let flags @ ..8 = input.u8()? else { return Err(CodecError::Invalid("flag")) };
         if flags & 1 != 0 {
             let first_at = input.varint()?;
             let last_at = input.varint()?;
             queue.joined = Some(Joined { first_at, last_at, seqs: input.varint()?..input.varint()? });
         }
         queue.unanswered = (flags & 2 != 0).then(|| Unanswered::read_from(input)).transpose()?;
+        queue.obligation = (flags & 4 != 0).then(|| Obligation::read_from(input)).transpose()?;
         Ok(queue)
     }
 }
 
 impl QueueState {
     /// All states. A state is persisted as its position in this list.
-    pub const ALL: [QueueState; 3] = [Self::AwaitsReply, Self::AwaitsResults, Self::Due];
+    pub const ALL: [QueueState; 4] = [Self::AwaitsReply, Self::AwaitsResults, Self::Due, Self::Failed];
 
     pub fn as_str(self) -> &'static str {
         match self {
             Self::AwaitsReply => "awaits_reply",
             Self::AwaitsResults => "awaits_results",
             Self::Due => "due",
+            Self::Failed => "failed",
         }
     }
 
@@ -314,6 +369,7 @@ impl QueueState {
 }
 
 const STOPPED: u64 = u64::MAX - 1;
+const DUE: u64 = u64::MAX - 2;
 
 impl QueueChange {
     /// The stored form. A message's number is a version after the creation, and so at least 1. The code of a
@@ -323,6 +379,7 @@ impl QueueChange {
             QueueChange::Added => 0,
             QueueChange::Joined => 1,
             QueueChange::Withdrawn { queued } => queued.saturating_add(1),
+            QueueChange::Due => DUE,
             QueueChange::Stopped => STOPPED,
             QueueChange::Answered => u64::MAX,
         }
@@ -332,6 +389,7 @@ impl QueueChange {
         match code {
             0 => QueueChange::Added,
             1 => QueueChange::Joined,
+            DUE => QueueChange::Due,
             STOPPED => QueueChange::Stopped,
             u64::MAX => QueueChange::Answered,
             _ => QueueChange::Withdrawn { queued: code - 1 },
@@ -348,6 +406,10 @@ impl QueuePage {
         out.varint(self.version);
         QueueState::write_to(self.state, &mut out);
         write_list(&mut out, &self.messages, |out, queued| queued.write_to(out));
+        // Nodes up to peer protocol 21 expect the end here.
+        if let Some(losses) = self.losses {
+            out.varint(losses.into());
+        }
         out.finish()
     }
 
@@ -357,6 +419,7 @@ impl QueuePage {
             version: input.varint()?,
             state: QueueState::read_from(input)?,
             messages: read_list(input, |input| Ok(Queued::read_from(input, FrameLocation::default())?.0))?,
+            losses: if input.expect_end().is_ok() { None } else { Some(input.varint_u32()?) },
         };
         input.expect_end().map(|()| page)
     }

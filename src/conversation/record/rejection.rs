@@ -45,8 +45,8 @@ pub enum Rejection {
     /// The conversation does not exist, or began after the version that the command names.
     #[error("the conversation was erased since that version")]
     ErasedSince,
-    /// The transcript has changed since the version that the command names. `rewritten` is false if nothing
-    /// has left it.
+    /// The transcript has changed since the version that the command names. `rewritten` is false if a
+    /// tool's result still has its call.
     #[error("the transcript has changed since that version")]
     MovedOn { current: u64, rewritten: bool },
     /// The event at `seq` has this id, and another content.

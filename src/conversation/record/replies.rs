@@ -42,6 +42,8 @@ pub struct RepliesPage {
     pub replies: Vec<ReplyInfo>,
     pub chunks: Vec<Bytes>,
     pub queue: Option<QueueState>,
+    /// With the options of a reply that began with `attempts`: how many attempts would follow its loss.
+    pub attempts_left: Option<u32>,
 }
 
 /// A page whose chunks are still to be read from the journal.
@@ -123,6 +125,7 @@ impl Conversation {
             replies: Vec::new(),
             chunks: Vec::new(),
             queue: self.queue_state(),
+            attempts_left: None,
         };
         let mut plan = RepliesPlan { page, locations: Vec::new(), skipped: 0, continues: None };
         let found = match query {
@@ -144,6 +147,7 @@ impl Conversation {
             (RepliesQuery::Options(_), [reply]) => {
                 let note = reply.details.as_ref().and_then(|details| details.note);
                 plan.locations = reply.options.into_iter().chain(note).collect();
+                plan.page.attempts_left = self.attempts_after(reply.info.begun);
                 let continues = reply.continues.into_iter().flat_map(u64::to_le_bytes);
                 plan.continues = reply.is_unfinished().then(|| continues.collect());
             }
@@ -248,9 +252,11 @@ impl RepliesPage {
         write_list(&mut out, &self.replies, |out, reply| reply.write_to(out));
         write_list(&mut out, &self.chunks, |out, chunk| out.bytes(chunk));
         // Nodes up to peer protocol 12 expect the end here.
-        if self.queue.is_some() {
+        if self.queue.is_some() || self.attempts_left.is_some() {
             QueueState::write_to(self.queue, &mut out);
         }
+        // Those up to protocol 21 expect it here.
+        self.attempts_left.iter().for_each(|left| out.varint((*left).into()));
         out.finish()
     }
 
@@ -262,6 +268,7 @@ impl RepliesPage {
             replies: read_list(input, ReplyInfo::read_from)?,
             chunks: read_list(input, Reader::bytes)?,
             queue: if input.expect_end().is_ok() { None } else { QueueState::read_from(input)? },
+            attempts_left: if input.expect_end().is_ok() { None } else { Some(input.varint_u32()?) },
         };
         input.expect_end().map(|()| page)
     }

@@ -197,6 +197,15 @@ pub enum ChangeKind<S = Summary> {
     Redacted {
         seq: u64,
     },
+    /// The event `seq` has lost its quote of the redacted event `of_seq`.
+    RedactedQuote {
+        seq: u64,
+        of_seq: u64,
+    },
+    /// The earlier summaries that begin at this event are no longer in force, because their task was removed.
+    LiftedSummaries {
+        from_seq: u64,
+    },
     Related(Relation),
     Queue(QueueChange),
     /// Keys were merged into the metadata of this event.
@@ -222,6 +231,8 @@ impl<S> ChangeKind<S> {
             ChangeKind::Tombstoned => ChangeKind::Tombstoned,
             ChangeKind::Rewound { from_seq, to_seq } => ChangeKind::Rewound { from_seq, to_seq },
             ChangeKind::Redacted { seq } => ChangeKind::Redacted { seq },
+            ChangeKind::RedactedQuote { seq, of_seq } => ChangeKind::RedactedQuote { seq, of_seq },
+            ChangeKind::LiftedSummaries { from_seq } => ChangeKind::LiftedSummaries { from_seq },
             ChangeKind::Related(relation) => ChangeKind::Related(relation),
             ChangeKind::Queue(change) => ChangeKind::Queue(change),
             ChangeKind::Patched { seq } => ChangeKind::Patched { seq },
@@ -348,7 +359,11 @@ impl Change {
             | ChangeKind::EndedSummary
             | ChangeKind::Tombstoned
             | ChangeKind::Queue(_) => 4,
-            ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Patched { .. } => 8,
+            ChangeKind::Rewound { .. }
+            | ChangeKind::Redacted { .. }
+            | ChangeKind::RedactedQuote { .. }
+            | ChangeKind::LiftedSummaries { .. }
+            | ChangeKind::Patched { .. } => 8,
             ChangeKind::Related(_) | ChangeKind::Overflow { .. } => 12,
         }
     }
@@ -403,6 +418,8 @@ const RELATED: u8 = 7;
 const PATCHED: u8 = 8;
 const OVERFLOW: u8 = 9;
 const ENDED_SUMMARY: u8 = 10;
+const REDACTED_QUOTE: u8 = 11;
+const LIFTED_SUMMARIES: u8 = 12;
 const QUEUE: u8 = 72;
 
 pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
@@ -424,6 +441,15 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
                 summary.write(out);
             }
             ChangeKind::EndedSummary => out.u8(ENDED_SUMMARY),
+            ChangeKind::RedactedQuote { seq, of_seq } => {
+                out.u8(REDACTED_QUOTE);
+                out.varint(*seq);
+                out.varint(*of_seq);
+            }
+            ChangeKind::LiftedSummaries { from_seq } => {
+                out.u8(LIFTED_SUMMARIES);
+                out.varint(*from_seq);
+            }
             ChangeKind::Tombstoned => out.u8(TOMBSTONED),
             ChangeKind::Rewound { from_seq, to_seq } => {
                 out.u8(REWOUND);
@@ -468,6 +494,8 @@ pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError
             METADATA => ChangeKind::Metadata,
             COMPACTION => ChangeKind::Compaction(Summary::read(input)?),
             ENDED_SUMMARY => ChangeKind::EndedSummary,
+            REDACTED_QUOTE => ChangeKind::RedactedQuote { seq: input.varint()?, of_seq: input.varint()? },
+            LIFTED_SUMMARIES => ChangeKind::LiftedSummaries { from_seq: input.varint()? },
             TOMBSTONED => ChangeKind::Tombstoned,
             REWOUND => {
                 let (from_seq, to_seq) = read_range(input)?;

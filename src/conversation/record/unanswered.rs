@@ -19,7 +19,7 @@ pub(crate) struct Unanswered {
     forms: Vec<Form>,
     /// The seq of the model's newest message. It is needed because a copy's relation is recorded only after
     /// all events of the write, which may include a reply.
-    replied_seq: u64,
+    pub(crate) replied_seq: u64,
     pub(crate) phase: Phase,
 }
 

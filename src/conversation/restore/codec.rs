@@ -26,6 +26,8 @@ const PATCHED: u8 = 9;
 const OVERFLOW: u8 = 10;
 const COPY: u8 = 11;
 const ENDED_SUMMARY: u8 = 12;
+const REDACTED_QUOTE: u8 = 13;
+const LIFTED_SUMMARIES: u8 = 14;
 const QUEUE: u8 = 72;
 
 impl Restore {
@@ -73,6 +75,15 @@ impl Restore {
                     write_messages(out, replacement);
                 }
                 ChangeKind::EndedSummary => out.u8(ENDED_SUMMARY),
+                ChangeKind::RedactedQuote { seq, of_seq } => {
+                    out.u8(REDACTED_QUOTE);
+                    out.varint(*seq);
+                    out.varint(*of_seq);
+                }
+                ChangeKind::LiftedSummaries { from_seq } => {
+                    out.u8(LIFTED_SUMMARIES);
+                    out.varint(*from_seq);
+                }
                 ChangeKind::Tombstoned => out.u8(TOMBSTONED),
                 ChangeKind::Rewound { from_seq, to_seq } => {
                     out.u8(REWOUND);
@@ -194,6 +205,8 @@ impl Restore {
                     replacement: read_messages(input, base, locations)?,
                 }),
                 ENDED_SUMMARY => ChangeKind::EndedSummary,
+                REDACTED_QUOTE => ChangeKind::RedactedQuote { seq: input.varint()?, of_seq: input.varint()? },
+                LIFTED_SUMMARIES => ChangeKind::LiftedSummaries { from_seq: input.varint()? },
                 TOMBSTONED => ChangeKind::Tombstoned,
                 REWOUND => ChangeKind::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
                 REDACTED => ChangeKind::Redacted { seq: input.varint()? },

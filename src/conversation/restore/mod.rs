@@ -20,7 +20,7 @@ use super::record::annotations::Patches;
 use super::record::checkpoints::CheckpointEntry;
 use super::record::event_ids::EventId;
 use super::record::idempotency::IdempotencyRecord;
-use super::record::queue::Queued;
+use super::record::queue::{QueueChange, Queued};
 use super::record::runs::ChangeKind;
 use super::record::times::Expiry;
 
@@ -42,6 +42,9 @@ pub struct Restore {
     pub event_ids: Vec<(u64, EventId)>,
     /// The queued messages of one request. Such a piece follows all versions, and has nothing else.
     pub queued: Vec<Queued>,
+    /// Only with `queued`: these messages wait for no tool call up to this seq. The versions do not show
+    /// that, since a reply that breaks off may leave no trace in them. Added in peer protocol 22.
+    pub interrupted_upto: u64,
     /// The conversation's expiry. Only in the last piece.
     pub expiry: Option<Expiry>,
     /// The patched metadata of messages. Only in the last piece.
@@ -137,7 +140,21 @@ impl Restore {
         self.patches.is_empty()
             && self.checkpoints.is_none()
             && !has_keys_of_rewinds
+            && !self.needs_protocol_22()
             && !self.versions.iter().any(is_added)
+    }
+
+    pub(crate) fn needs_protocol_22(&self) -> bool {
+        use ChangeKind::{LiftedSummaries, Queue, RedactedQuote};
+        let is_new = |it: &_| {
+            matches!(
+                it,
+                RestoredVersion::Change(
+                    Queue(QueueChange::Due) | RedactedQuote { .. } | LiftedSummaries { .. }
+                )
+            )
+        };
+        self.interrupted_upto > 0 || self.versions.iter().any(is_new)
     }
 
     /// Whether the piece has anything that the first release did not know.

@@ -77,7 +77,8 @@ impl Conversation {
         let unnamed = self.generation.pins.iter().filter(|pin| matches!(pin.fork, ForkRef::In(_)));
         let as_source = unnamed.map(|pin| Due::Source { pin: pin.number });
         let as_fork = self.source_pin().map(|(group, pin)| Due::Fork { group, pin });
-        let replies = self.replies.due_ms().map(|at_ms| Due::Replies { at_ms });
+        // The leader always watches a lease, as it does an open reply.
+        let replies = self.lease().map(|_| 0).or(self.replies.due_ms()).map(|at_ms| Due::Replies { at_ms });
         pinned.into_iter().chain(expires).chain(as_source).chain(as_fork).chain(replies).collect()
     }
 }

@@ -62,6 +62,15 @@ pub(super) enum Op {
     Redact {
         at: u64,
     },
+    /// Removes the quote of the event `of` from the event `at`. Both are in thousandths of the log.
+    RedactQuote {
+        at: u64,
+        of: u64,
+        /// The proposer has read another body than the event has now.
+        is_stale: bool,
+    },
+    /// The rules of the following commands. They alternate while nodes learn that an upgrade is final.
+    Rules(Rules),
     /// Archives and then trims. `archived` and `upto` are thousandths of the log.
     Trim {
         archived: u64,
@@ -144,6 +153,18 @@ pub(super) fn message() -> impl Strategy<Value = NewMessage> {
     })
 }
 
+fn redaction() -> impl Strategy<Value = Op> {
+    prop_oneof![
+        3 => (0..1_050u64).prop_map(|at| Op::Redact { at }),
+        2 => (0..1_050u64, 0..1_050u64, proptest::bool::weighted(0.2))
+            .prop_map(|(at, of, is_stale)| Op::RedactQuote { at, of, is_stale }),
+    ]
+}
+
+fn rules() -> impl Strategy<Value = Op> {
+    select(vec![Rules::Protocol18, Rules::Protocol22]).prop_map(Op::Rules)
+}
+
 fn op() -> impl Strategy<Value = Op> {
     let budget = proptest::option::of(select(vec![40u64, 300, 2_000, 8_000]));
     let ratio = proptest::option::of(select(vec![0.1, 0.7, 1.0]));
@@ -179,7 +200,8 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (500..1_050u64, 0..40u64, 500..2_000u64)
             .prop_map(|(archived, keep, upto)| Op::Trim { archived, keep, upto }),
         1 => (-2_000..400_000i64).prop_map(|ms| Op::Wait { ms }),
-        3 => (0..1_050u64).prop_map(|at| Op::Redact { at }),
+        5 => redaction(),
+        2 => rules(),
         2 => select(vec![0, 100, 1_000, u64::MAX]).prop_map(|max_tokens| Op::Overflow { max_tokens }),
     ]
 }
@@ -194,4 +216,33 @@ fn generation() -> impl Strategy<Value = Vec<Op>> {
 pub(super) fn history() -> impl Strategy<Value = Vec<Op>> {
     prop_oneof![4 => vec(generation(), 1), 1 => vec(generation(), 2..4)]
         .prop_map(|generations| generations.join(&Op::Erase))
+}
+
+/// Summaries, removals and redactions of a few messages. In a longer log they rarely meet.
+pub(super) fn history_of_summaries() -> impl Strategy<Value = Vec<Op>> {
+    let message =
+        select(vec![RoleKind::User, RoleKind::Other]).prop_map(|role| NewMessage { role, ..text(5) });
+    let append = |count: std::ops::Range<usize>| {
+        vec(message.clone(), count).prop_map(|messages| Op::Append {
+            messages,
+            key: None,
+            version_off_by: None,
+        })
+    };
+    let compact = |from: u64, length: u64, replacement| Op::Compact {
+        from: Some(from),
+        to: Some((from + length).min(800)),
+        replacement,
+    };
+    let op = prop_oneof![
+        6 => (1..800u64, 0..600u64, 1..1_000u32)
+            .prop_map(move |(from, length, tokens)| compact(from, length, vec![text(tokens)])),
+        3 => (1..800u64).prop_map(move |at| compact(at, 0, Vec::new())),
+        4 => redaction(),
+        1 => (-2..0i64).prop_map(|to| Op::Rewind { to, once: true }),
+        1 => append(1..2),
+        1 => rules(),
+    ];
+    (append(4..7), rules(), vec(op, 1..16))
+        .prop_map(|(first, rules, ops)| [first, rules].into_iter().chain(ops).collect())
 }

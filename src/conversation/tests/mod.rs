@@ -9,6 +9,7 @@ mod forks;
 mod generate;
 mod golden;
 mod model;
+mod obligations;
 mod preconditions;
 mod properties;
 mod queue;

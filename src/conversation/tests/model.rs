@@ -17,9 +17,11 @@ pub(super) enum ModelItem {
     Metadata,
     Compaction { from: u64, to: u64, replacement: Vec<NewMessage> },
     EndedSummary,
+    LiftedSummaries { from: u64 },
     Tombstoned,
     Rewound { from: u64, to: u64 },
     Redacted(u64),
+    RedactedQuote { seq: u64, of_seq: u64 },
     Overflow(u64),
 }
 
@@ -44,6 +46,16 @@ fn lifted(summaries: Vec<InForce>, upto: u64) -> Vec<InForce> {
     let left = |summary: InForce| {
         let stays = summary.replacement.is_empty() || summary.to <= upto;
         if stays { vec![summary] } else { lifted(summary.replaced, upto) }
+    };
+    summaries.into_iter().flat_map(left).collect()
+}
+
+/// Lifts every summary that begins at `from`, also one that another has replaced.
+fn lifted_at(summaries: Vec<InForce>, from: u64) -> Vec<InForce> {
+    let left = |summary: InForce| {
+        let replaced = lifted_at(summary.replaced, from);
+        let stays = summary.replacement.is_empty() || summary.from != from;
+        if stays { vec![InForce { replaced, ..summary }] } else { replaced }
     };
     summaries.into_iter().flat_map(left).collect()
 }
@@ -190,21 +202,26 @@ impl Model {
         self.items[..=version as usize].iter().filter(events).count() as u64
     }
 
-    /// Ends each summary that was stored while it could read the event. Returns their ranges.
-    pub(super) fn end_summaries(&mut self, seq: u64, may_be_task: bool) -> Vec<(u64, u64)> {
+    /// Ends each summary that was stored while it could read the event. Since protocol 22, also each that has
+    /// absorbed one of those. Returns their ranges.
+    pub(super) fn end_summaries(&mut self, seq: u64, rules: Rules) -> Vec<(u64, u64)> {
+        let may_be_task = self.events[seq as usize - 1].message.role == RoleKind::User;
+        let mut versions = Vec::new();
         let mut ended = Vec::new();
-        for version in 1..self.items.len() {
-            if let ModelItem::Compaction { from, to, ref replacement } = self.items[version]
-                && !replacement.is_empty()
-                && ((from..=to).contains(&seq) || may_be_task && seq + 1 == from)
+        for (version, item) in self.items.iter().enumerate() {
+            let ModelItem::Compaction { from, to, ref replacement } = *item else { continue };
+            let has_read = ((from..=to).contains(&seq) || may_be_task && seq + 1 == from)
                 && self.transcript_at(version as u64).contains(&seq)
-                && !self.items[..version].contains(&ModelItem::Redacted(seq))
-            {
-                self.items[version] = ModelItem::EndedSummary;
-                ended.push((from, to));
+                && !self.items[..version].contains(&ModelItem::Redacted(seq));
+            let before = self.summaries_at(version as u64 - 1);
+            let has_absorbed = before.iter().any(|old| from <= old.0 && old.1 <= to && ended.contains(old));
+            if !replacement.is_empty() && (has_read || has_absorbed && rules >= Rules::Protocol22) {
+                versions.push(version);
+                ended.push((from, to, replacement.clone()));
             }
         }
-        ended
+        versions.into_iter().for_each(|version| self.items[version] = ModelItem::EndedSummary);
+        ended.into_iter().map(|(from, to, _)| (from, to)).collect()
     }
 
     pub(super) fn summaries_at(&self, version: u64) -> Vec<(u64, u64, Vec<NewMessage>)> {
@@ -220,6 +237,10 @@ impl Model {
                 ModelItem::Rewound { from, to } => {
                     active = lifted(active, from - 1);
                     (*from, *to, Vec::new())
+                }
+                ModelItem::LiftedSummaries { from } => {
+                    active = joined(lifted_at(active, *from));
+                    continue;
                 }
                 _ => continue,
             };

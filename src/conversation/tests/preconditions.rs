@@ -1,5 +1,7 @@
 //! `since` and `if_transcript` against a plain model, across erasures, trims and full runs.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
@@ -76,13 +78,23 @@ struct Model {
     /// The last versions that changed the transcript, and that took something out of it.
     changed: u64,
     rewritten: u64,
+    /// The last version that redacted anything.
+    redacted: u64,
+    /// The seq of each event of the transcript, and whether it is a call. No call gets a result here.
+    events: Vec<(u64, bool)>,
+    /// The calls that were not rewound.
+    calls: Vec<u64>,
+    /// The versions at which a call was open.
+    with_calls: BTreeSet<u64>,
 }
 
 impl Model {
     fn check(&self, real: &mut Harness, version: u64) {
         let erased = self.first_version.is_none_or(|first| version < first).then_some(Rejection::ErasedSince);
         assert_eq!(probe(real, Guard { since: Some(version), ..Guard::default() }), erased);
-        let moved_on = Rejection::MovedOn { current: self.version, rewritten: version < self.rewritten };
+        let rewritten =
+            version < self.rewritten || version < self.redacted && !self.with_calls.contains(&version);
+        let moved_on = Rejection::MovedOn { current: self.version, rewritten };
         assert_eq!(probe(real, transcript(version)), erased.or((version < self.changed).then_some(moved_on)));
     }
 
@@ -91,7 +103,7 @@ impl Model {
             Op::Check(back) => return self.check(real, self.version.saturating_sub(back)),
             Op::Clear | Op::Erase => {
                 real.apply(Action::Erase);
-                self.first_version = None;
+                *self = Model { version: self.version, ..Model::default() };
                 if matches!(op, Op::Erase) {
                     return;
                 }
@@ -130,13 +142,39 @@ impl Model {
         };
         actions.into_iter().for_each(|action| drop(real.apply(action)));
         self.version = real.current().version();
+        for version in before + 1..=self.version {
+            self.follow(op, version, last_seq + version - before);
+        }
+    }
+
+    /// Follows one version that `op` has made. `seq` is the one after the last event before that version.
+    fn follow(&mut self, op: Op, version: u64, seq: u64) {
         match op {
-            _ if self.version == before => {}
-            Op::Say | Op::Call | Op::Stop => self.changed = self.version,
-            Op::Rewind | Op::Remove | Op::Redact => {
-                (self.changed, self.rewritten) = (self.version, self.version)
+            Op::Say | Op::Notes(_) => self.events.push((seq, false)),
+            Op::Call => {
+                self.events.push((seq, true));
+                self.calls.push(seq);
             }
+            Op::Rewind => {
+                self.events.pop();
+                let kept = self.events.last().map_or(0, |(seq, _)| *seq);
+                self.calls.retain(|call| *call <= kept);
+                self.rewritten = version;
+            }
+            Op::Remove => {
+                self.events.retain(|(other, _)| *other != seq - 1);
+                self.rewritten = version;
+            }
+            Op::Redact if self.calls.contains(&(seq - 1)) => self.rewritten = version,
+            Op::Redact => self.redacted = version,
             _ => {}
+        }
+        if matches!(op, Op::Say | Op::Call | Op::Stop | Op::Rewind | Op::Remove | Op::Redact) {
+            self.changed = version;
+        }
+        // A round is searched only so far back.
+        if self.events.iter().rev().take(4 * MAX_PENDING_CALLS).any(|(_, is_call)| *is_call) {
+            self.with_calls.insert(version);
         }
     }
 }

@@ -43,7 +43,7 @@ fn op() -> impl Strategy<Value = Op> {
 /// The tokens of all messages but the user's. Those have the key of their request as their tokens.
 const OTHER: u32 = 1_000;
 
-fn tool(kind: &str, tool: ToolRef) -> NewMessage {
+pub(super) fn tool(kind: &str, tool: ToolRef) -> NewMessage {
     let mut message = text(OTHER);
     message.parts[0].kind = PartKind::new(kind).unwrap();
     message.parts[0].tool = tool;
@@ -72,6 +72,7 @@ pub(super) fn beginning(reply: &ReplyId, write: Option<Write>) -> Action {
         chunks: Vec::new(),
         take_over: false,
         write,
+        rescue: None,
     }))
 }
 

@@ -122,6 +122,7 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
         shortened,
         replaced_files: discounts.pinned.replaced_files.clone(),
         cleared,
+        cleared_before: discounts.cleared_before,
         pinned: discounts.pinned.messages.iter().map(|message| message.seq).collect(),
         cut_to: view.settings.policy.cut_to(),
         adds_breakpoints: view.settings.policy.behaviour().adds_breakpoints,

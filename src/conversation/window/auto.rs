@@ -24,6 +24,8 @@
 //! exceeds the reported limit. So it causes a cut, and the next billed input corrects it. The user message of
 //! the rejected turn is shortened too, if it is what cannot fit.
 //!
+//! **A budget for messages only** learns no surplus. A billed input then only corrects an overflow.
+//!
 //! **[Dropped reasoning](super::dropped_reasoning).** The reasoning of a tool round takes room until the next
 //! user message. The reasoning of a final reply never does, since no request contains it.
 //!
@@ -88,6 +90,8 @@ pub(super) struct AutoBounds {
     pub(super) reason: Reason,
     /// The limit above which a round is shortened.
     pub(super) round_room: Room,
+    /// See [`WindowQuery::messages_only`](super::WindowQuery::messages_only).
+    pub(super) messages_only: bool,
     pub(super) first_billed_input: Option<FirstBilledInput>,
     /// Billed inputs up to this message are for windows that a summary or other change has replaced.
     pub(super) replaced_by: ChangedBy,
@@ -444,6 +448,9 @@ impl Replay<'_, '_> {
                 billed_input.surplus().unwrap_or(tokens.saturating_sub(self.pinned() + bounds.summaries));
             self.window.base = self.window.base.min(most);
             self.window.billed_base = None;
+        }
+        if bounds.messages_only {
+            return Ok(());
         }
         if let Some((sent, surplus)) =
             billed_input.receipt.zip(self.billed_inputs.confirmed_surplus(billed_input))

@@ -6,6 +6,9 @@ use super::oversized::{PART_TOKENS_MIN, is_result};
 use super::pinned::Pinned;
 use crate::messages::message::{MessageMeta, StoredPart};
 
+/// Smaller results stay whole, since clearing them would save too little.
+const CLEARED_ABOVE: u32 = 2 * PART_TOKENS_MIN;
+
 #[derive(Clone, Copy)]
 pub(super) struct Discounts<'a> {
     pub(super) pinned: &'a Pinned,
@@ -34,12 +37,14 @@ impl Discounts<'_> {
     pub(super) fn cleared(&self, seq: u64, meta: &MessageMeta) -> impl Iterator<Item = Shortened> {
         let parts = (0..).zip(meta.parts.listed().unwrap_or_default());
         let cleared = parts.filter(move |(_, stored)| self.saved(seq, stored) > 0);
-        cleared.map(move |(part, stored)| Shortened {
-            seq,
-            part,
-            tokens: PART_TOKENS_MIN,
-            whole: stored.tokens,
-        })
+        cleared.filter_map(move |(part, stored)| Shortened::cleared(seq, part, stored.tokens))
+    }
+}
+
+impl Shortened {
+    /// A result of `whole` tokens once it is cleared. `None` if it stays whole.
+    pub fn cleared(seq: u64, part: u32, whole: u32) -> Option<Shortened> {
+        (whole > CLEARED_ABOVE).then_some(Shortened { seq, part, tokens: PART_TOKENS_MIN, whole })
     }
 }
 
@@ -47,7 +52,7 @@ pub(super) fn saved_by_clearing(meta: &MessageMeta) -> u32 {
     meta.parts.listed().unwrap_or_default().iter().map(saved_of).fold(0, u32::saturating_add)
 }
 
-/// The tokens that clearing would save in a part. Small results stay whole, since they would save too little.
+/// The tokens that clearing would save in a part.
 fn saved_of(part: &StoredPart) -> u32 {
-    if part.tokens > 2 * PART_TOKENS_MIN && is_result(part) { part.tokens - PART_TOKENS_MIN } else { 0 }
+    if part.tokens > CLEARED_ABOVE && is_result(part) { part.tokens - PART_TOKENS_MIN } else { 0 }
 }

@@ -8,7 +8,7 @@
 use super::assemble::merged;
 use super::discounts::Discounts;
 use super::pinned::Pinned;
-use super::turns::Turns;
+use super::turns::{Line, Turns};
 use super::view::View;
 use super::{LeftOut, PlanError, PlannedMessage, Reason, WindowPlan};
 use crate::messages::side::Side;
@@ -25,10 +25,13 @@ pub fn newest_user_message(
     at_version: Option<u64>,
 ) -> Result<u64, PlanError> {
     let view = View::at(at_version, Log::new(conversation, id, history))?;
+    Ok(newest_user_line(&view)?.map_or(0, |line| line.seq))
+}
+
+pub(super) fn newest_user_line(view: &View<'_>) -> Result<Option<Line>, HistoryError> {
     let pinned = Pinned::default();
     let discounts = Discounts { pinned: &pinned, cleared_before: 0 };
-    let mut turns = Turns::new(&view, view.log.events(), discounts, 1, 1);
-    Ok(turns.skip_to_user_message()?.map_or(0, |line| line.seq))
+    Turns::new(view, view.log.events(), discounts, 1, 1).skip_to_user_message()
 }
 
 /// Lists the messages that lose their reasoning in `without_reasoning`, and removes messages that have no

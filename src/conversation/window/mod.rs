@@ -52,7 +52,7 @@ pub use self::auto::Learned;
 pub use self::changed_by::ChangedBy;
 pub use self::compaction::{
     CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
-    SummaryDraft, SummaryInputLimits, SummaryStatus, check_summary, plan_compaction,
+    SummaryDraft, SummaryInputLimits, SummaryStatus, check_summary, plan_compaction, summary_end,
 };
 pub use self::dropped_reasoning::newest_user_message;
 pub use self::edits::MADE_UP_TOKENS;
@@ -109,6 +109,10 @@ pub struct WindowQuery {
     /// Whether the model has the recall tool. Markers and placeholders then name it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names_recall: bool,
+    /// The budget covers only the messages, and says nothing about the model's context. So billed inputs take
+    /// none of it, and the newest user message is never shortened, since the model might read it whole.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub messages_only: bool,
     /// An earlier request whose omissions this window keeps. Only [`plan_served_window`] uses this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_cut: Option<KeptCut>,
@@ -155,6 +159,8 @@ pub struct WindowPlan {
     pub replaced_files: Vec<Shortened>,
     /// The old results that a cut has shortened to a few words, sorted by seq.
     pub cleared: Vec<Shortened>,
+    /// The seq before which the cut has cleared results.
+    pub cleared_before: u64,
     /// The seqs of the messages whose bodies must lose their unsigned reasoning, sorted.
     pub without_reasoning: Vec<u64>,
     /// The recent calls whose billed input has hardly grown. Only known for a served window.

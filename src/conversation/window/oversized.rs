@@ -40,6 +40,8 @@ pub(super) struct Room {
     pub(super) max_tokens: u64,
     /// See [`Behaviour::shortens_texts`](crate::policy::Behaviour::shortens_texts).
     pub(super) shortens_texts: bool,
+    /// The seq of a user message whose texts are not shortened.
+    pub(super) kept_whole: Option<u64>,
 }
 
 impl Room {
@@ -115,9 +117,10 @@ impl Room {
             if turns.discounts.pinned.contains(line.seq) {
                 continue;
             }
+            let shortens_texts = self.shortens_texts && self.kept_whole != Some(line.seq);
             let meta = turns.events.get(line.seq)?;
             let Some(parts) = meta.parts.listed() else {
-                others.extend(self.shortens_texts.then_some(LongPart {
+                others.extend(shortens_texts.then_some(LongPart {
                     at: (position, 0),
                     tokens: meta.token_count,
                     is_read: false,
@@ -140,7 +143,7 @@ impl Room {
                 } else if is_result(part) {
                     results.push(long);
                 } else if needs_result(part) && has_free_arguments(kind) && !may_run
-                    || self.shortens_texts && is_text(kind)
+                    || shortens_texts && is_text(kind)
                 {
                     others.push(long);
                 }

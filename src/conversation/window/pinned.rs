@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 
 use super::edits::{MADE_UP_TOKENS, has_result_within};
 use super::oversized::PART_TOKENS_MIN;
+use super::turns::Line;
 use super::view::View;
 use super::{CallPosition, ChangedBy, Edit, OverBudget, PartEdit, PlanError, PlannedMessage, Shortened};
 use crate::Transcript;
@@ -60,6 +61,8 @@ pub(super) struct Task<'a> {
     pub(super) overflow_limit: u64,
     /// The tokens that the task is shortened to fit. At most `overflow_limit`.
     pub(super) limit: u64,
+    /// A user message that must not be shortened. The task makes room for it.
+    pub(super) kept_whole: Option<Line>,
 }
 
 /// The arrival of a user's file that has displaced the files of the task.
@@ -271,7 +274,7 @@ impl Pinned {
     ) -> Result<Pinned, HistoryError> {
         let overflow_limit = task.map_or(u64::MAX, |task| task.overflow_limit);
         // A limit may unpin a task that still has its files, so the search for later files ignores it.
-        let unlimited = task.map(|task| Task { limit: u64::MAX, ..task });
+        let unlimited = task.map(|task| Task { limit: u64::MAX, kept_whole: None, ..task });
         let mut pinned = Pinned::with_files_from(0, transcript, seqs, unlimited, room, budget_tokens)?;
         let mut displacement = Displacement::default();
         // A task of several messages may give up its files in several steps.
@@ -280,7 +283,7 @@ impl Pinned {
             pinned = Pinned::with_files_from(seq, transcript, seqs, unlimited, room, budget_tokens)?;
             displacement = Displacement { seq, tokens: before.saturating_sub(pinned.tokens) };
         }
-        if task.is_some_and(|task| task.limit < u64::MAX) {
+        if task.is_some_and(|task| task.limit < u64::MAX || task.kept_whole.is_some()) {
             pinned = Pinned::with_files_from(displacement.seq, transcript, seqs, task, room, budget_tokens)?;
         }
         if displacement.seq > 0 {
@@ -321,11 +324,15 @@ impl Pinned {
         let mut kept_files = Vec::new();
         let limit = task.map_or(u64::MAX, |task| task.limit);
         let of_task = task.map_or(&[][..], |task| &task.opening.task);
-        for seq in of_task.iter().filter(|seq| seqs.binary_search(seq).is_err()) {
+        let is_unpinned = |seq: &u64| seqs.binary_search(seq).is_err();
+        let kept_whole = task.and_then(|task| task.kept_whole).filter(|line| is_unpinned(&line.seq));
+        for seq in of_task.iter().filter(|seq| is_unpinned(seq)) {
             let Some((mut message, stored)) = transcript.alone(*seq)? else { continue };
             // However low a limit is, it does not unpin the task.
             let left = limit.saturating_sub(tokens).max(2 * ROOM_AFTER_TASK_MIN).min(room - tokens);
             let is_limited = left < room - tokens;
+            let later = kept_whole.filter(|line| line.seq > *seq);
+            let left = left.min((room - tokens).saturating_sub(later.map_or(0, |line| line.tokens.into())));
             let files = transcript.files(*seq)?;
             let is_displaced_by_pin =
                 *seq < newest_with_file && saved_by(&files) + ROOM_AFTER_TASK_MIN > left;
@@ -337,13 +344,15 @@ impl Pinned {
                 let next_seq = transcript.rewound.at_or_after(seq + 1);
                 // If the task is the newest message, the model has yet to read it. It stays unpinned, so that
                 // the selection takes it whole if possible.
-                if next_seq > transcript.last_seq && !is_limited || left / 2 < ROOM_AFTER_TASK_MIN {
+                let stays_whole = next_seq > transcript.last_seq && !is_limited
+                    || kept_whole.is_some_and(|line| line.seq == *seq);
+                if stays_whole || left / 2 < ROOM_AFTER_TASK_MIN {
                     continue;
                 }
                 let Some(text) = transcript.shorten(&mut message, left / 2)? else { continue };
                 shortened.push(text);
                 if !is_limited {
-                    shortened_by = ChangedBy::Message(next_seq);
+                    shortened_by = ChangedBy::Message(later.map_or(next_seq, |line| line.seq));
                 }
             }
             if gives_up_files {

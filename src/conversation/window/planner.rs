@@ -33,7 +33,7 @@ use super::select::Selector;
 use super::selection::{Caps, Choice, Selection, Size};
 use super::stable_prefix::{self, StableBounds, StableCut};
 use super::summaries::{PlannedSummary, plan_summaries};
-use super::turns::{BATCH, Turns};
+use super::turns::{BATCH, Line, Turns};
 use super::view::{Overflow, View};
 use super::{
     ChangedBy, Cut, Edit, PlanError, PlannedMessage, Reason, ReasoningRule, Shortened, WindowPlan,
@@ -63,6 +63,8 @@ pub(super) struct Planner<'p> {
     system: Option<PlannedMessage>,
     pinned: Pinned,
     opening: Opening,
+    /// The newest user message, if it must not be shortened.
+    kept_whole: Option<Line>,
     /// For the replay: the newest seq at the time when the window's beginning last changed. `overflow` is any
     /// overflow reported since.
     changed_after: u64,
@@ -126,9 +128,13 @@ impl<'p> Planner<'p> {
             system,
             pinned,
             opening,
+            kept_whole: None,
             changed_after: 0,
             overflow: None,
         };
+        if query.messages_only && behaviour.shortens_texts {
+            planner.kept_whole = dropped_reasoning::newest_user_line(view)?;
+        }
         if planner.has_pinned() || is_replayed {
             let mut transcript = TranscriptReader::of(view)?;
             if is_replayed {
@@ -153,7 +159,8 @@ impl<'p> Planner<'p> {
         let seqs =
             if self.has_pinned() { transcript.pinned(self.first_seq(), messages_max)? } else { Vec::new() };
         let overflow_limit = self.task_limit()?;
-        let task = Task { opening: &self.opening, overflow_limit, limit: overflow_limit.min(limit) };
+        let limit = overflow_limit.min(limit);
+        let task = Task { opening: &self.opening, overflow_limit, limit, kept_whole: self.kept_whole };
         let task = self.behaviour.pins_task.then_some(task);
         let room = budget.saturating_sub(self.pinned_tokens());
         self.pinned = Pinned::of(transcript, &seqs, task, room, budget)?;
@@ -263,6 +270,7 @@ impl<'p> Planner<'p> {
             tokens: if behaviour.shortens_results { caps.budget } else { u64::MAX },
             max_tokens: caps.max_tokens,
             shortens_texts: behaviour.shortens_texts,
+            kept_whole: self.kept_whole.map(|line| line.seq),
         };
         let room = room.minus(self.pinned_tokens());
         let mut editor = Editor::new(&self.rules, &query);
@@ -440,7 +448,8 @@ impl<'p> Planner<'p> {
             cut_to,
             reason: self.tokens_reason(),
             round_room,
-            first_billed_input: self.opening.first_billed_input,
+            messages_only: self.query.messages_only,
+            first_billed_input: self.opening.first_billed_input.filter(|_| !self.query.messages_only),
             replaced_by: ChangedBy::Message(self.changed_after).max(self.pinned.shortened_by),
         };
         Ok(auto::cut(&mut self.turns(0, 0), editor, &bounds)?)

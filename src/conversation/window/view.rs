@@ -110,7 +110,9 @@ impl<'a> View<'a> {
                 ChangeKind::Related(_) | ChangeKind::Patched { .. } | ChangeKind::Queue(_) => continue,
                 ChangeKind::Settings(_)
                 | ChangeKind::Redacted { .. }
+                | ChangeKind::RedactedQuote { .. }
                 | ChangeKind::EndedSummary
+                | ChangeKind::LiftedSummaries { .. }
                 | ChangeKind::Overflow { .. } => true,
                 ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq || copied_upto > 0,
                 ChangeKind::Rewound { from_seq, .. } => {

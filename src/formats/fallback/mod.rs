@@ -14,6 +14,7 @@
 
 mod agent;
 mod files;
+mod for_code;
 mod in_force;
 mod plain;
 mod probe;

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::mem;
 
 use super::files::has_binary_file;
+use super::for_code::CallsOfCode;
 use crate::Format;
 use crate::json::fields::{content, is_object, json_as_text, literal};
 use crate::reduce::converted::ConvertedTools;
@@ -59,10 +60,11 @@ pub(super) fn rewrite(
         rewrite.files_as_text && may_change(shown) && has_binary_file(shown)
     };
     let loses_files: Vec<bool> = messages.iter().zip(rewrites).map(loses_files).collect();
+    let mut calls_of_code = CallsOfCode::default();
     let prepare = |(at, shown): (usize, &Shown<'_>)| {
         let is_rewritten = rewrites[at].is_cleaned || loses_files[at] && is_outside_rounds(shown);
         let body = (is_rewritten && may_change(shown)).then(|| converted.hide_outputs(shown.body))?;
-        let body = String::from_utf8(body.into_owned()).ok()?;
+        let body = calls_of_code.shorten(shown.seq, String::from_utf8(body.into_owned()).ok()?);
         // This also finds files in the JSON of a tool result.
         let reduced = if rewrites[at].files_as_text { without_binary_media(&body) } else { None };
         Some(reduced.map_or(body, |(reduced, _)| reduced))

@@ -1,8 +1,7 @@
 //! What each family of models requires of a request.
 //!
 //! A format says how a request is spelled, but many models share a format, and it is the model that rejects a
-//! history. [`FAMILIES`] has all that is known about them. `docs/api/requests.md` has the same table for
-//! users.
+//! history. [`FAMILIES`] has all that is known about them. `docs/api/requests.md` lists them for users.
 
 mod names;
 mod template;
@@ -129,10 +128,12 @@ pub(crate) struct Rules {
     pub(crate) tools: Tools,
     /// In Gemini's format, the model accepts only results that the application has written in that format.
     pub(crate) needs_native_results: bool,
+    /// In Google's formats, the model accepts no file inside a result.
+    pub(crate) rejects_result_media: bool,
 }
 
 const fn rules(roles: Roles, reasoning: Reasoning, breakpoints: Breakpoints, tools: Tools) -> Rules {
-    Rules { roles, reasoning, breakpoints, tools, needs_native_results: false }
+    Rules { roles, reasoning, breakpoints, tools, needs_native_results: false, rejects_result_media: false }
 }
 
 /// Each family's name, other words that identify it in the name of a model, and its rules.
@@ -345,6 +346,9 @@ fn rules_of(name: &str, mut rules: Rules) -> Rules {
     // Gemini's model for computer use rejects an action's result without the page's URL, and without the
     // user's consent if it has asked for that. The server must make up neither.
     rules.needs_native_results = rules.tools == Tools::Signed && name.contains("computer-use");
+    rules.rejects_result_media = rules.tools == Tools::Signed
+        && !rules.needs_native_results
+        && version_after("gemini-", name).is_some_and(|version| version < (3, 0));
     if rules.tools == Tools::Indexed
         && let Some(version) = version_after("kimi-k", name)
     {

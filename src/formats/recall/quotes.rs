@@ -6,11 +6,26 @@
 use std::collections::BTreeSet;
 
 use fastpaca_conversation::{Speaker, ToolRef, inspect_part};
+use memchr::memmem;
 
-use crate::json::get_field;
+use crate::json::{get_field, strings};
 use crate::recall::HEADING;
 use crate::stored::Stored;
 use crate::stored::redacted::is_redacted;
+
+/// The JSON string that replaces a result in a message whose other parts stay. It begins with the heading, so
+/// searches and syncs still recognise the result.
+const REDACTED_QUOTE: &str = r#""Recalled from this conversation: erased""#;
+
+/// Whether a message, or a part of one, has lost a result of the recall tool in a redaction.
+pub fn has_redacted_quote(json: &[u8]) -> bool {
+    memmem::find(json, REDACTED_QUOTE.as_bytes()).is_some()
+}
+
+/// Whether a redaction has replaced a stored message, or a quote in it.
+pub fn is_changed_by_redaction(body: &[u8]) -> bool {
+    is_redacted(body) || has_redacted_quote(body)
+}
 
 /// How much of a message is recalled text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,16 +63,22 @@ impl Quotes {
             return None;
         }
         let stored = Stored::read(body)?;
-        let is_of_tool = Speaker::of(stored.role.as_bytes()) == Some(Speaker::Tool);
-        let is_result = |part: &str| {
-            is_of_tool
-                || inspect_part(part)
-                    .is_ok_and(|it| matches!(it.tool, ToolRef::Result(_) | ToolRef::Exchange(_)))
-        };
-        let recalled =
-            Vec::from_iter(stored.parts.iter().filter(|part| part.contains(HEADING) && is_result(part)));
+        let recalled = recall_results(&stored);
         let quoting = if recalled.len() == stored.parts.len() { Quoting::Whole } else { Quoting::InPart };
         recalled.iter().any(|part| self.are_in(part)).then_some(quoting)
+    }
+
+    /// Returns a message without the results that quote a redacted message, or `None` if it has none. Only
+    /// strings are replaced, so each part keeps the shape that its format requires.
+    pub fn removed_from(&self, body: &[u8]) -> Option<String> {
+        let body = str::from_utf8(body).ok()?;
+        let stored = Stored::read(body)?;
+        let in_results = recall_results(&stored).into_iter().flat_map(strings);
+        // The AI SDK adapter may store what the model has read of a result in the metadata.
+        let in_metadata = strings(stored.metadata).filter(|(_, text)| text.contains(HEADING));
+        let quotes = in_results.chain(in_metadata).filter(|(_, text)| self.are_in(text));
+        let without = quotes.fold(body.to_owned(), |body, (_, quote)| body.replace(quote, REDACTED_QUOTE));
+        (without != body).then_some(without)
     }
 
     /// Looks for labels such as `seq 3 (Tue 2026-10-06 09:30 UTC), offset 0, result of read_file`.
@@ -70,6 +91,16 @@ impl Quotes {
             self.redacted.contains(&seq) || self.results.contains(&seq) && names_call()
         })
     }
+}
+
+/// The parts of a message that are results of the recall tool.
+fn recall_results<'s>(stored: &'s Stored<'_>) -> Vec<&'s str> {
+    let is_of_tool = Speaker::of(stored.role.as_bytes()) == Some(Speaker::Tool);
+    let is_result = |part: &str| {
+        is_of_tool
+            || inspect_part(part).is_ok_and(|it| matches!(it.tool, ToolRef::Result(_) | ToolRef::Exchange(_)))
+    };
+    stored.parts.iter().map(|part| &**part).filter(|part| part.contains(HEADING) && is_result(part)).collect()
 }
 
 #[cfg(test)]

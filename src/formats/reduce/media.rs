@@ -82,6 +82,13 @@ pub(super) fn part_without_media(part: &str) -> String {
     finder.patch.apply()
 }
 
+/// Any JSON with placeholders for its base64. `None` if it has none.
+pub(crate) fn without_base64(json: &str) -> Option<String> {
+    let mut finder = Finder { patch: Patch::new(json), links: Links::Stay };
+    finder.value("", json, 0);
+    (!finder.patch.edits.is_empty()).then(|| finder.patch.apply())
+}
+
 struct Finder<'a> {
     patch: Patch<'a>,
     links: Links,

@@ -19,7 +19,7 @@ use std::ops::Range;
 
 pub use self::media::without_media;
 pub(super) use self::media::{BLANK_IMAGE, IMAGE_SIGNATURE_BYTES_MIN};
-pub(crate) use self::media::{without_binary_media, without_files};
+pub(crate) use self::media::{without_base64, without_binary_media, without_files};
 pub(crate) use self::reasoning::{
     END_TAG, FIELDS as REASONING_FIELDS, has_reasoning, is_reasoning, is_silent,
 };

@@ -79,9 +79,33 @@ enum Unfit {
 impl Assembly<'_> {
     /// Assembles a reply. The cost is linear in the size of its chunks.
     pub fn of<'c>(&self, chunks: impl IntoIterator<Item = &'c str>) -> Assembled {
+        let chunks = self.known(chunks);
+        let (responses, progress) = self.responses(&chunks, false);
+        self.of_responses(&chunks, &responses, progress)
+    }
+
+    /// Assembles what a new attempt would keep of a reply whose writer is lost: the finished responses, and
+    /// the calls of the AI SDK whose tool may have run.
+    pub fn of_finished<'c>(&self, chunks: impl IntoIterator<Item = &'c str>) -> Assembled {
+        let restart = Signal::Restart.to_chunk();
+        let mut chunks: Vec<&str> = self.known(chunks);
+        chunks.push(&restart);
+        let (responses, _) = self.responses(&chunks, true);
+        self.of_responses(&chunks, &responses, Progress::Complete)
+    }
+
+    /// Whether the last response has its last chunk. Never for `text` and `json`, which have no such chunk.
+    pub fn is_complete<'c>(&self, chunks: impl IntoIterator<Item = &'c str>) -> bool {
+        self.format.of_messages().is_some()
+            && self.responses(&self.known(chunks), false).1 == Progress::Complete
+    }
+
+    fn known<'c>(&self, chunks: impl IntoIterator<Item = &'c str>) -> Vec<&'c str> {
         let is_known = |chunk: &&str| self.format.accepts(chunk) || Signal::parse(chunk).is_some();
-        let chunks: Vec<&str> = chunks.into_iter().map(str::trim_ascii).filter(is_known).collect();
-        let (responses, mut progress) = self.responses(&chunks);
+        chunks.into_iter().map(str::trim_ascii).filter(is_known).collect()
+    }
+
+    fn of_responses(&self, chunks: &[&str], responses: &[Vec<&str>], mut progress: Progress) -> Assembled {
         let continued = if self.format == AI_SDK { self.continued.and_then(continued_message) } else { None };
         let stored = continued.as_deref().unwrap_or_default();
 
@@ -102,7 +126,7 @@ impl Assembly<'_> {
                 outputs.push(Output { drafts, report, receipt, is_last });
             }
         }
-        let failure = self.failure(&chunks, responses.last().map_or(&[], Vec::as_slice), progress);
+        let failure = self.failure(chunks, responses.last().map_or(&[], Vec::as_slice), progress);
         if let Some(failure) = failure.or(invalid.as_deref().map(invalid_message)) {
             let last = outputs.iter_mut().filter(|output| output.is_last).map(|output| &mut output.report);
             last.chain([&mut total]).for_each(|report| report.error = Some(failure.clone()));
@@ -136,8 +160,8 @@ impl Assembly<'_> {
     }
 
     /// Returns the chunks of each response, without signals and replaced attempts, and the last response's
-    /// progress.
-    fn responses<'c>(&self, chunks: &[&'c str]) -> (Vec<Vec<&'c str>>, Progress) {
+    /// progress. With `is_lost`, the last chunk is a restart that stands for another worker.
+    fn responses<'c>(&self, chunks: &[&'c str], is_lost: bool) -> (Vec<Vec<&'c str>>, Progress) {
         let mut attempts = Attempts::new(self.format);
         let mut responses = Vec::new();
         let mut current = Vec::new();
@@ -149,7 +173,8 @@ impl Assembly<'_> {
             begin = replaced.end;
             if self.format == AI_SDK {
                 // All calls of the model are steps of one message.
-                current.extend(surviving_chunks(&chunks[replaced]));
+                let keeps_started = is_lost && number + 1 == chunks.len() as u64;
+                current.extend(surviving_chunks(&chunks[replaced], keeps_started));
             } else if !current.is_empty() {
                 responses.push(std::mem::take(&mut current));
             }

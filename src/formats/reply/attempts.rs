@@ -40,6 +40,9 @@ pub(crate) enum Effect {
     Output,
     /// The output so far is final, so a new attempt does not replace it, although the response continues.
     Settled,
+    /// The provider can resume the response here. A [`Start`](Effect::Start) before any further output does
+    /// that.
+    Checkpoint,
 }
 
 /// Finds the attempts among the chunks of one reply. It must see all of them, from the first on.
@@ -54,6 +57,8 @@ pub struct Attempts {
     output_looks_final: bool,
     /// Whether the response seems to have ended without a finish reason. More output disproves that.
     seems_complete: bool,
+    /// Whether no output has followed the last [`Effect::Checkpoint`].
+    is_at_checkpoint: bool,
     /// The hash of the response's ID.
     id: Option<u64>,
     ids: Ids,
@@ -84,6 +89,7 @@ impl Attempts {
             unfinished: None,
             output_looks_final: false,
             seems_complete: false,
+            is_at_checkpoint: false,
             id: None,
             ids: Ids::Single,
             began_with_role: false,
@@ -122,6 +128,7 @@ impl Attempts {
                     cue.effect = self.steps.effect_of(chunk, self.progress == Progress::Failed);
                 }
                 let replaced = match cue.effect {
+                    Effect::Start if self.is_at_checkpoint && self.progress == Progress::Unfinished => None,
                     Effect::Start => Some(self.begin_response(number)),
                     _ => self.compare_id(number, &cue),
                 };
@@ -184,6 +191,8 @@ impl Attempts {
 
     fn advance(&mut self, number: u64, cue: &Cue<'_>) {
         let is_output = matches!(cue.effect, Effect::Start | Effect::Output);
+        self.is_at_checkpoint =
+            cue.effect == Effect::Checkpoint || self.is_at_checkpoint && cue.effect != Effect::Output;
         if is_output {
             self.seems_complete = false;
             self.output_looks_final = cue.looks_final;

@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::json::fields::{content, inner, is_blank, is_empty, is_object, literal};
-use crate::json::{fields_of, get_field, integer, items, string};
+use crate::json::{Walk, fields_of, get_field, integer, items, string};
 use fastpaca_conversation::MAX_PARTS;
 
 /// The maximum number of parts that assembly collects, which bounds its memory. No message can hold that
@@ -249,6 +249,21 @@ pub(crate) fn field<'a>(json: &'a str, path: &[&str]) -> Option<&'a str> {
     found.filter(|json| *json != "null")
 }
 
+/// Like [`field`] for each of these names, but walks the object only once.
+pub(crate) fn fields<'a, const N: usize>(json: &'a str, names: [&str; N]) -> [Option<&'a str>; N] {
+    let mut values = [None; N];
+    let mut walk = Walk::new(json);
+    if json.starts_with('{') && walk.enter(b'{') {
+        while let Some(name) = walk.name() {
+            let value = Some(walk.value()).filter(|value| *value != "null");
+            if let Some(at) = names.iter().position(|wanted| *wanted == name) {
+                values[at] = value;
+            }
+        }
+    }
+    values
+}
+
 /// The fields of an object that are not `null`. Nothing for any other value.
 pub(crate) fn given(json: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
     let fields = fields_of(if json.starts_with('{') { json } else { "" });
@@ -257,7 +272,11 @@ pub(crate) fn given(json: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
 
 /// Reads a field as an index. 0 if it is missing or no integer.
 pub(crate) fn index(json: &str, name: &str) -> usize {
-    field(json, &[name]).and_then(integer).unwrap_or(0)
+    as_index(field(json, &[name]))
+}
+
+pub(crate) fn as_index(value: Option<&str>) -> usize {
+    value.and_then(integer).unwrap_or(0)
 }
 
 /// The `type` of an object. Empty if it has none.

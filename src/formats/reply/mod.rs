@@ -16,6 +16,7 @@ use std::ops::Range;
 
 pub use self::assembly::{Assembled, Assembly};
 pub use self::attempts::Attempts;
+use self::attempts::Effect;
 use self::draft::{field, kind};
 pub use self::signal::Signal;
 use crate::Format;
@@ -114,6 +115,22 @@ impl ReplyFormat {
     fn is_error(self, chunk: &str) -> bool {
         self.of_messages().and_then(|format| (format.provider().stream.cue)(chunk).progress)
             == Some(Progress::Failed)
+    }
+
+    /// The error that the provider reports in this chunk, as JSON. It lacks the response around it, which
+    /// repeats the request's instructions.
+    pub fn error_in(self, chunk: &str) -> Option<&str> {
+        self.is_error(chunk).then(|| field(chunk, &["response", "error"]).unwrap_or(chunk))
+    }
+
+    /// Whether a chunk has some of the model's output, and does not merely open or close a response.
+    pub fn has_content(self, chunk: &str) -> bool {
+        let Some(format) = self.of_messages().filter(|format| *format != Format::AiSdk) else {
+            return self.is_output(chunk);
+        };
+        let cue = (format.provider().stream.cue)(chunk);
+        let only_opens = format == Format::OpenaiChat && cue.has_role && self.text_delta(chunk).is_none();
+        cue.effect == Effect::Output && !only_opens
     }
 
     /// Appends a chunk as a server-sent event, as the provider frames it. `reply` must have no line break.

@@ -12,10 +12,10 @@ use crate::files::media_type::{extension_of_type, is_text_type};
 use crate::json::fields::{inner, literal};
 use crate::providers::gemini_interactions;
 
-/// What Gemini reads besides text, audio, video and the common images, according to Google's guides.
-const MORE_OF_GEMINI: [&str; 9] = [
-    "image/heic",
-    "image/heif",
+/// The images that Gemini reads besides the common ones.
+const IMAGES_OF_GEMINI: [&str; 5] = ["image/avif", "image/bmp", "image/heic", "image/heif", "image/tiff"];
+/// What Gemini reads besides text, audio, video and images, according to Google's guides.
+const MORE_OF_GEMINI: [&str; 7] = [
     "application/pdf",
     "application/json",
     "application/rtf",
@@ -141,6 +141,10 @@ impl Media<'_> {
         matches!(self.extension(), Some("png" | "jpeg" | "gif" | "webp"))
     }
 
+    pub(crate) fn is_image_for_gemini(&self) -> bool {
+        self.is_common_image() || IMAGES_OF_GEMINI.contains(&&*self.mime)
+    }
+
     /// Whether the provider rejects its media type, even in a part of the provider's own shape.
     pub(crate) fn is_rejected_by(&self, format: Format) -> bool {
         let is_inline = self.bytes() > 0;
@@ -153,7 +157,7 @@ impl Media<'_> {
             (Format::Gemini, _) if self.mime.is_empty() => is_inline,
             (Format::Gemini, Kind::Audio | Kind::Video) => false,
             (Format::Gemini, _) => {
-                !(self.is_common_image()
+                !(self.is_image_for_gemini()
                     || self.mime.starts_with("text/")
                     || MORE_OF_GEMINI.contains(&&*self.mime))
             }

@@ -8,6 +8,7 @@
 //! 3. [`repair`] changes what the provider would reject.
 //! 4. [`write`] writes them in the provider's shape. Parts that came in that shape are copied.
 //! 5. [`breakpoints`] plans where Claude caches the request.
+//! 6. [`instructions`] adds the caller's system prompt.
 //!
 //! This is a pure function of linear cost. If messages are added to a window, the old request is a prefix of
 //! the new one, so providers' prompt caches stay valid. The exceptions are a late result for a call that was
@@ -22,6 +23,7 @@ pub(super) mod arrange;
 pub(super) mod block;
 mod breakpoints;
 mod charset;
+mod instructions;
 mod losses;
 pub(super) mod media;
 pub(super) mod note;
@@ -40,6 +42,7 @@ use arrange::{Arranged, Arranger, Turn, TurnContent};
 use block::{Block, MessagePart, Served};
 pub use breakpoints::{CacheTtl, Caching, Posted};
 pub use charset::unmarked_utf16;
+pub use instructions::{Instructions, InvalidInstructions};
 pub use losses::Loss;
 pub use note::{Change, Note};
 use out::Out;

@@ -1,6 +1,6 @@
 //! Everything that a request may leave out or change, and the text of the note that reports it.
 //!
-//! `docs/api/requests.md` has the same table for users.
+//! `docs/api/requests.md` lists the common ones for users.
 
 use std::borrow::Cow;
 
@@ -30,6 +30,9 @@ pub enum Change {
     // Repairs, which apply in the message's own format too.
     EmptyMessage,
     ContentAsText,
+    PartAsText,
+    ResultContent,
+    ReferenceAsText,
     Unplanned,
     Arguments,
     CallId,
@@ -53,6 +56,7 @@ pub enum Change {
     RepeatedResult,
     StrayResult,
     CacheBreakpoint,
+    CacheBreakpointForCode,
     CacheBreakpointMoved,
     CacheTtlRaised,
     CacheTtlLowered,
@@ -76,6 +80,11 @@ impl Change {
             Change::SystemAsUser => "This system message is sent as a message of the user.",
             Change::EmptyMessage => "An empty message is left out.",
             Change::ContentAsText => "The `content` is neither a text nor a list: it is sent as JSON text.",
+            Change::PartAsText => "A part of type `{}` is sent as JSON text.",
+            Change::ResultContent => "The content of a result is translated: the provider would reject it.",
+            Change::ReferenceAsText => {
+                "A result with the key `$ref` is sent as text: Gemini would reject it."
+            }
             Change::Unplanned => {
                 "The field `{}` is left out: the policy removes such content, or the budget has no room for it."
             }
@@ -107,6 +116,9 @@ impl Change {
             Change::RepeatedResult => "A tool result that was appended twice is sent once.",
             Change::StrayResult => "A tool result without a waiting call is sent as text.",
             Change::CacheBreakpoint => "An old cache breakpoint is left out: providers accept only four.",
+            Change::CacheBreakpointForCode => {
+                "A cache breakpoint is left out: Claude accepts none on a call from its code or its result."
+            }
             Change::CacheBreakpointMoved => "A cache breakpoint moves from the message to its last result.",
             Change::CacheTtlRaised => "A cache breakpoint lasts an hour, as a later one or `cache_ttl` does.",
             Change::CacheTtlLowered => {

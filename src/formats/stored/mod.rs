@@ -2,6 +2,7 @@
 
 pub mod approvals;
 pub(crate) mod bare;
+pub mod callers;
 pub mod date;
 pub mod original;
 pub mod redacted;

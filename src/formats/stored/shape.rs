@@ -8,7 +8,7 @@ use std::ops::{BitAnd, BitOr};
 
 use crate::Format;
 use crate::json::fields::Object;
-use crate::json::{items, string};
+use crate::json::{Field, items, string};
 use crate::stored::LOADED_TOOLS;
 use crate::stored::required::is_complete;
 use crate::stored::{SentAs, Stored, is_call, kind, text_alone};
@@ -247,33 +247,55 @@ pub(crate) struct Shape {
     has_unknown_part: bool,
     /// Whether the message has an unknown extra field or an unknown role.
     has_unknown_field: bool,
+    /// The formats that its layout and parts admit, if its fields may be those of another product. Letta's
+    /// messages have `type`, `id` and `model`, as Anthropic's responses do, but also fields of their own.
+    by_parts_alone: Option<Formats>,
 }
 
 impl Shape {
     pub(crate) fn of(stored: &Stored<'_>) -> Shape {
+        let formats = of_layout(stored);
         let mut shape =
-            Shape { formats: of_layout(stored), has_unknown_part: false, has_unknown_field: false };
+            Shape { formats, has_unknown_part: false, has_unknown_field: false, by_parts_alone: None };
         if is_item_alone(stored) || shape.formats == INTERACTIONS {
             return shape;
         }
-        let mut narrow =
-            |known: Option<Formats>| known.map(|formats| shape.formats = shape.formats & formats).is_none();
         let is_text = stored.sent_as != Some(SentAs::Content) && is_text_and_calls(&stored.parts);
         let typed = stored.parts.iter().filter(|_| !stored.sent_as.is_some_and(SentAs::is_bare));
         let mut has_unknown_part = false;
         for part in typed.skip(usize::from(is_text)) {
-            has_unknown_part |= narrow(of_part(&kind(part), &Object::read(part).unwrap_or_default()));
+            has_unknown_part |= shape.narrow(of_part(&kind(part), &Object::read(part).unwrap_or_default()));
         }
-        let mut has_unknown_field = narrow(of_role(&stored.role));
+        let mut has_unknown_field = shape.narrow(of_role(&stored.role));
+        let is_unknown =
+            |field: &Field<'_>| field.value != "null" && of_field(&field.name, field.value).is_none();
+        if stored.extra_field("stop_reason").is_none() && stored.extra_fields.iter().any(is_unknown) {
+            shape.by_parts_alone = Some(shape.formats);
+        }
         if is_response(|name| stored.extra_field(name)) {
-            narrow(Some(ANTHROPIC));
+            shape.narrow(Some(ANTHROPIC));
         } else if stored.sent_as != Some(SentAs::Beside) {
             for field in &stored.extra_fields {
                 let known = of_field(&field.name, field.value).map(|(formats, _)| formats);
-                has_unknown_field |= narrow(known) && field.value != "null";
+                has_unknown_field |= shape.narrow(known) && field.value != "null";
             }
         }
         Shape { has_unknown_part, has_unknown_field, ..shape }
+    }
+
+    /// Keeps only the formats that have a part or a field. Returns whether that is unknown instead.
+    fn narrow(&mut self, known: Option<Formats>) -> bool {
+        known.map(|formats| self.formats = self.formats & formats).is_none()
+    }
+
+    /// Whether the message has fields that may be those of another product.
+    pub(crate) fn has_foreign_fields(self) -> bool {
+        self.by_parts_alone.is_some()
+    }
+
+    /// The format that the unknown parts of the message belong to, if the rest of it shows that.
+    pub(crate) fn origin(self) -> Option<Format> {
+        self.only().filter(|_| self.by_parts_alone.is_none_or(|formats| formats.only().is_some()))
     }
 
     /// The format, if the message can be of only one.

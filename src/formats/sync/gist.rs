@@ -13,6 +13,8 @@ use crate::intake::event_id::own_id;
 use crate::json::digest::{digest, of_array, of_string};
 use crate::json::fields::{content, is_object, with_field};
 use crate::json::{fields_of, get_field, items, string};
+use crate::recall::HEADING;
+use crate::recall::quotes::has_redacted_quote;
 use crate::request::Shown;
 use crate::request::block::{Block, Input, MessagePart, Output, Served};
 use crate::request::media::Body;
@@ -175,7 +177,7 @@ impl Gist {
             Block::ToolResult(result) => Piece::CallResult {
                 call: of_string(result.id.as_deref().or(result.name.as_deref()).unwrap_or_default()),
                 digest: match &result.output {
-                    _ if is_loose => 0,
+                    _ if is_loose || is_recalled(&part.raw) => 0,
                     Output::Text(json) => value_digest(json),
                     Output::Json(json) => value_digest(json),
                     Output::Pieces(parts) if parts.len() == 1 => content_digest(&parts[0], false),
@@ -314,7 +316,7 @@ pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
         else {
             return part;
         };
-        if other.stage > own.stage { other_part } else { part }
+        if other.stage > own.stage || has_redacted_quote(other_part.as_bytes()) { other_part } else { part }
     };
     let parts: Vec<&str> = parts(longer).map(furthest).collect();
     with_field(longer, &["parts"], Some(&format!("[{}]", parts.join(","))))
@@ -353,11 +355,16 @@ fn progress(part: &str, is_loose: bool) -> Option<Progress> {
         "input-available" | "approval-requested" => (Stage::Called, None),
         "approval-responded" => (Stage::Decided, approved()),
         _ if field("preliminary") == Some("true") => (Stage::Running, None),
-        _ if is_loose => (Stage::Finished, None),
+        _ if is_loose || is_recalled(part) => (Stage::Finished, None),
         _ => (Stage::Finished, field("errorText").or_else(|| field("output"))),
     };
     let values = [field("input"), outcome].map(|json| digest(json.unwrap_or("null")));
     Some(Progress { stage, digest: of_array(values.into_iter()) })
+}
+
+/// Whether a result is the recall tool's. Its text is not compared, because a redaction may have replaced it.
+fn is_recalled(result: &str) -> bool {
+    result.contains(HEADING)
 }
 
 /// The digest of arguments or a result, which is the same whether a format has the object or its JSON text.

@@ -27,6 +27,7 @@ mod pdf;
 mod preamble;
 mod recount;
 mod schema;
+mod search_widget;
 mod spec;
 mod visible;
 
@@ -42,6 +43,7 @@ pub use first_rows::LARGE_CSV_TOKENS;
 use framing::Family;
 use models::Model;
 pub use preamble::Preamble;
+pub use search_widget::may_have_search_widget;
 use spec::Method;
 pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;

@@ -5,10 +5,12 @@
 //! request omits is not counted.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use super::framing::{Family, Reasoning};
+use super::search_widget::without_widget;
 use super::visible::{Visible, take_binaries};
 use super::{CITATIONS_TOKENS, Estimator, billed_input};
 use crate::Format;
@@ -21,6 +23,7 @@ use crate::request::Shown;
 use crate::request::block::{Block, Call, Input, MessagePart, Output, Thought};
 use crate::request::read::{Content, Reader, Speaker};
 use crate::stored::bare;
+use crate::stored::callers::Caller;
 use crate::stored::shape::Shape;
 use crate::stored::{Stored, kind};
 
@@ -74,7 +77,8 @@ impl Estimator {
     /// What these consecutive stored messages add to the input of a request that ends with them. With
     /// `follows_billed`, they begin with a billed reply, and the result is what is added to its billed input.
     pub fn recount(&self, messages: &[&str], follows_billed: bool, format: Option<Format>) -> u64 {
-        let messages: Vec<_> = messages.iter().filter_map(|body| Message::read(body, format)).collect();
+        let mut messages: Vec<_> = messages.iter().filter_map(|body| Message::read(body, format)).collect();
+        drop_results_for_code(&mut messages);
         let is_billed = |message: &&Message<'_>| follows_billed && message.speaker == Speaker::Assistant;
         let reply = || messages.iter().take_while(is_billed).map(|message| message.body);
         let usages = reply()
@@ -237,8 +241,8 @@ impl Estimator {
         }
         // Inside a result, the parts of Gemini and Bedrock have no type.
         let typed = kind(&part.raw).is_empty().then(|| bare::with_type(&part.raw, &bare::bedrock(&part.raw)));
-        let Visible { text, other_tokens, .. } =
-            Visible::of(typed.as_deref().unwrap_or(&part.raw), &self.model);
+        let json = without_widget(typed.as_deref().unwrap_or(&part.raw));
+        let Visible { text, other_tokens, .. } = Visible::of(&json, &self.model);
         self.count_closely(&text) + u64::from(other_tokens)
     }
 
@@ -267,6 +271,22 @@ impl Estimator {
 
     fn literal(&self, json: &str) -> u64 {
         self.count_closely(&content(json).unwrap_or_default())
+    }
+}
+
+/// Empties the results that go to the provider's [code](crate::stored::callers), and not to the model.
+fn drop_results_for_code(messages: &mut [Message<'_>]) {
+    let mut calls = BTreeSet::new();
+    for part in messages.iter_mut().flat_map(|message| &mut message.parts) {
+        match &mut part.block {
+            Block::Call(call) if part.is_native && Caller::of(&part.raw).is_some() => {
+                calls.extend(call.id.clone());
+            }
+            Block::ToolResult(result) if result.id.as_ref().is_some_and(|id| calls.contains(id)) => {
+                result.output = Output::Pieces(Vec::new());
+            }
+            _ => {}
+        }
     }
 }
 

@@ -34,7 +34,7 @@ const VERSION: u8 = 1;
 const LEAVING: u8 = 1;
 /// Flag: load balancers keep clients away from the sender, whether its disk has space or not.
 const UNREADY: u8 = 2;
-/// Flags: the sender's clock is [confirmed](super::clocks). Nodes of release 0.9.0 require both bits.
+/// Flags: the sender's clock is [confirmed](super::clocks). Released nodes require both bits.
 const CLOCK_CONFIRMED: u8 = 128 | 64;
 const HEADER_BYTES: usize = 2;
 const CLAIM_BYTES: usize = 10;

@@ -208,7 +208,9 @@ impl Replay<'_> {
             // The redaction hit the right event if the versions match. After a lost write, the conversation
             // would have a lower version than `at_version`.
             (Action::Redact { at_version, .. }, Outcome::Redacted { .. }) if *at_version == version => {}
-            (Action::Redact { .. }, _) if version.is_some() => {
+            // The checksum of the replaced body shows that it hit the right event.
+            (Action::RedactQuote(_), Outcome::Redacted { .. }) => {}
+            (Action::Redact { .. } | Action::RedactQuote(_), _) if version.is_some() => {
                 self.left_out.insert(command.id, MAY_BE_REDACTED);
             }
             (_, Outcome::Rejected(Rejection::NotFound)) => _ = self.named.insert(command.id),

@@ -147,7 +147,7 @@ impl Shards {
         let Some(replica) = self.led_or_untracked(group_of(id))? else { return Ok(None) };
         let mut wait = CopyWait::begin();
         loop {
-            let bodies = BodyReader::new(replica.store(), id, &self.0.archive, self);
+            let bodies = BodyReader::new(replica.store(), id, &self.state.archive, self);
             match page::read(bodies, First::Unarchived { held }, limits).await {
                 Err(error) if wait.may_help(&error) => wait.pause().await,
                 page => return page,
@@ -164,7 +164,7 @@ impl Shards {
         limits: HistoryLimits,
     ) -> Result<Option<HistoryPage>, ReadError> {
         let Some(replica) = self.led(group_of(id))? else { return Ok(None) };
-        let bodies = BodyReader::new(replica.store(), id, &self.0.archive, self);
+        let bodies = BodyReader::new(replica.store(), id, &self.state.archive, self);
         let mut page = page::read(bodies, First::AfterEvent { seq }, limits).await?;
         if let Some(page) = &mut page {
             let archived = page.archived_version;
@@ -218,7 +218,7 @@ impl Shards {
         seq: u64,
     ) -> Result<Option<HistoryPage>, ReadError> {
         let replica = self.led(group_of(id))?.ok_or(Unavailable::PeerNotLeader)?;
-        let bodies = BodyReader::new(replica.store(), id, &self.0.archive, self);
+        let bodies = BodyReader::new(replica.store(), id, &self.state.archive, self);
         page::read(bodies, First::Event { seq }, HistoryLimits { versions: 1, bytes: 0 }).await
     }
 

@@ -21,10 +21,12 @@ const LIMITS: HistoryLimits = HistoryLimits { versions: 1_000, bytes: 4 << 20 };
 /// Maximum number of idempotency keys in one excerpt. They are read under the group's lock.
 const KEYS_MAX: usize = 1_000;
 
-/// Reads the excerpt that begins at `from`.
+/// Reads the excerpt that begins at `from`. Until an upgrade `is_final`, the last release must be able to
+/// restore it.
 pub(in crate::shards) async fn read_excerpt(
     bodies: BodyReader<'_>,
     from: Cursor,
+    is_final: bool,
 ) -> Result<Option<Excerpt>, ReadError> {
     let id = bodies.id;
     let planned = bodies.store.read(id, |conversation, context| {
@@ -34,7 +36,10 @@ pub(in crate::shards) async fn read_excerpt(
         if !from.takes_copies {
             versions.originals.clear();
         }
-        let tail = Tail::of(conversation, id, context, from, versions.len() as u64)?;
+        let mut tail = Tail::of(conversation, id, context, from, versions.len() as u64)?;
+        if is_final {
+            tail.interrupted_upto = conversation.interrupted_upto();
+        }
         let pieces = Pieces::new(first_version, from.version);
         let queued = if tail.end.is_some() { conversation.queued().to_vec() } else { Vec::new() };
         Ok::<_, HistoryError>((versions, pieces, tail, queued, conversation.created_at_ms()))
@@ -96,7 +101,7 @@ fn excerpt(
         last.restore.expiry = tail.expiry;
         last.restore.patches = tail.patches;
     }
-    Pieces::add_queued(&mut pieces, &tail.queued);
+    Pieces::add_queued(&mut pieces, &tail.queued, tail.interrupted_upto);
     let commands = pieces.into_iter().map(|piece| restoring(piece, id, created_at_ms)).collect();
     Ok(Excerpt { id: id.as_str().to_owned(), commands, next: tail.next })
 }
@@ -119,6 +124,7 @@ struct Tail {
     end: Option<RestoreEnd>,
     /// `queued`, `expiry` and `patches` are set together with `end`.
     queued: Vec<Queued>,
+    interrupted_upto: u64,
     expiry: Option<Expiry>,
     patches: Patches,
     next: Option<Cursor>,
@@ -168,10 +174,9 @@ impl Tail {
             keys,
             checkpoints: (from.checkpoints.is_some() || !page.entries.is_empty()).then_some(page),
             end: Some(end),
-            queued: Vec::new(),
             expiry: conversation.expiry(),
             patches: conversation.patches().clone(),
-            next: None,
+            ..Tail::default()
         })
     }
 }

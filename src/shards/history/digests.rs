@@ -58,7 +58,7 @@ impl Shards {
     /// # Errors
     /// While the node is recovering, and if its files cannot be read.
     pub async fn digests(&self) -> Result<Vec<ReplicaDigest>, ReadError> {
-        let turn = self.0.digesting.clone().lock_owned().await;
+        let turn = self.state.digesting.clone().lock_owned().await;
         let hosted = self.attached()?.local.hosted();
         // The task goes on if the caller is cancelled, so it keeps the lock.
         let digest = move || {
@@ -76,7 +76,7 @@ impl Shards {
     ) -> Result<Digests, ReadError> {
         let attached = self.attached()?;
         let replica = attached.readable(group).ok_or(Unavailable::NotHosted)?;
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         let mut search = Search::new(attached, group);
         while let Err(missed) = attached.refresh(&replica, &mut search, &deadline).await {
             if !search.wait_to_retry(missed.leader, &deadline).await {

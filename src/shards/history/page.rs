@@ -11,7 +11,8 @@ use crate::conversation::{
     MessageMeta, Patches, Queued, Summary, ToolLinks, Version, VersionKind, version_after_event,
     versions_from,
 };
-use crate::formats::stored::redacted::{is_redacted, placeholder_for_lost};
+use crate::formats::recall::quotes::is_changed_by_redaction;
+use crate::formats::stored::redacted::placeholder_for_lost;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 
@@ -62,7 +63,8 @@ pub(super) enum First {
     AfterEvent {
         seq: u64,
     },
-    /// At the version of event `seq`, which must exist and be redacted. Its copies are read, too.
+    /// At the version of event `seq`, which must exist and be redacted. Its copies are read, too, and so
+    /// are the events that have lost a quote of it.
     Event {
         seq: u64,
     },
@@ -95,8 +97,11 @@ pub(super) async fn read(
     let planned = bodies.store.read(id, |c, history| {
         let archived = c.archived_version();
         let after = |version: Option<u64>| version.map_or(0, |version| version + 1);
-        let copies = match first {
-            First::Event { seq } => c.relations(id, history)?.instances(seq).split_off(1),
+        let others = match first {
+            First::Event { seq } => {
+                let copies = c.relations(id, history)?.instances(seq).split_off(1);
+                copies.into_iter().chain(c.redacted_quotes(id, history, seq)?).collect()
+            }
             _ => Vec::new(),
         };
         let is_of_redaction = matches!(first, First::Event { .. });
@@ -118,7 +123,7 @@ pub(super) async fn read(
         let has_redaction = is_of_redaction || planned.versions.iter().any(is_trace_of_redaction);
         let ended_summaries = if has_redaction { c.ended_summaries(id, history)? } else { Vec::new() };
         planned.add_redacted(c, id, history, first)?;
-        for seq in copies {
+        for seq in others {
             planned.add_event(c, id, history, version_after_event(c, id, history, seq)? - 1)?;
         }
         Ok::<_, HistoryError>((
@@ -149,7 +154,12 @@ pub(super) async fn read(
 }
 
 fn is_trace_of_redaction(version: &Version) -> bool {
-    matches!(version.kind, VersionKind::Change(ChangeKind::Redacted { .. } | ChangeKind::EndedSummary))
+    matches!(
+        version.kind,
+        VersionKind::Change(
+            ChangeKind::Redacted { .. } | ChangeKind::RedactedQuote { .. } | ChangeKind::EndedSummary
+        )
+    )
 }
 
 /// Versions without their message bodies.
@@ -196,7 +206,9 @@ impl Planned {
         first: u64,
     ) -> Result<(), HistoryError> {
         for at in 0..self.versions.len() {
-            let VersionKind::Change(ChangeKind::Redacted { seq }) = self.versions[at].kind else {
+            let VersionKind::Change(ChangeKind::Redacted { seq } | ChangeKind::RedactedQuote { seq, .. }) =
+                self.versions[at].kind
+            else {
                 continue;
             };
             let version = version_after_event(conversation, id, context, seq)? - 1;
@@ -272,7 +284,7 @@ fn stored(
         VersionKind::Event { seq, meta } => {
             let message = message(&meta);
             // An earlier page may have the original as it was before the redaction.
-            let copy_of = originals.get(&seq).copied().filter(|_| !is_redacted(&message.body));
+            let copy_of = originals.get(&seq).copied().filter(|_| !is_changed_by_redaction(&message.body));
             let event_id = event_ids.get(&seq).copied();
             StoredKind::Event { seq, event_id, message, links: ToolLinks::of(&meta), copy_of }
         }

@@ -162,10 +162,11 @@ impl Pieces {
 
     /// Appends pieces that restore the queued messages: one piece for each request that queued some, since
     /// each request once fitted into a command.
-    pub fn add_queued(pieces: &mut Vec<Piece>, queued: &[Queued]) {
+    pub fn add_queued(pieces: &mut Vec<Piece>, queued: &[Queued], interrupted_upto: u64) {
         let Some(upto) = pieces.last().map(|last| last.upto) else { return };
         for request in queued.chunk_by(|a, b| a.number == b.number) {
-            let restore = Restore { after: Some(upto), queued: request.to_vec(), ..Restore::default() };
+            let queued = request.to_vec();
+            let restore = Restore { after: Some(upto), queued, interrupted_upto, ..Restore::default() };
             pieces.push(Piece { upto, digest: digest_of_digests([]), restore, links: Vec::new() });
         }
     }

@@ -40,7 +40,7 @@ impl SalvagedHistory {
         from: Cursor,
         replaced: &AtomicU64,
     ) -> Result<Option<Excerpt>, ReadError> {
-        read_excerpt(self.reader(id)?.skipping_lost(replaced), from).await
+        read_excerpt(self.reader(id)?.skipping_lost(replaced), from, false).await
     }
 
     fn store(&self, group: u16) -> Result<&Arc<GroupStore>, Unavailable> {

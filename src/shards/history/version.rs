@@ -122,6 +122,11 @@ impl Digest {
                 self.number(*to_seq);
             }
             ChangeKind::Redacted { seq } => self.tag(7).number(*seq),
+            ChangeKind::RedactedQuote { seq, of_seq } => {
+                self.tag(12).number(*seq);
+                self.number(*of_seq);
+            }
+            ChangeKind::LiftedSummaries { from_seq } => self.tag(13).number(*from_seq),
             ChangeKind::Related(relation) => {
                 self.tag(8).tag(relation.kind as u8);
                 [relation.from_seq, relation.to_seq, relation.of_seq]

@@ -54,7 +54,7 @@ impl Shards {
         group: u16,
         chats: HashMap<ChatKey, Vec<Hit>>,
     ) -> Vec<(Hit, Expanded)> {
-        let missed_groups = &self.0.others.missed_groups;
+        let missed_groups = &self.state.others.missed_groups;
         let was_missed = missed_groups.lock().get(&group).is_some_and(|at| at.elapsed() < RECENTLY);
         let deadline = Instant::now() + if was_missed { SHORT_WAIT } else { WAIT };
         let mut all = Vec::new();

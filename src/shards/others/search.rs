@@ -126,8 +126,8 @@ impl Shards {
         others: &Others,
     ) -> Result<(OwnedSemaphorePermit, SemaphorePermit<'_>), ReadError> {
         let turns = async {
-            let own = self.0.scan_turns.of_searcher(others.searcher).await;
-            (own, self.0.others.searches.acquire().await.expect("it is never closed"))
+            let own = self.state.scan_turns.of_searcher(others.searcher).await;
+            (own, self.state.others.searches.acquire().await.expect("it is never closed"))
         };
         Ok(timeout(TIME_MAX, turns).await.map_err(|_| Unavailable::SearchLate)?)
     }

@@ -7,8 +7,8 @@ use super::read::none;
 use super::recount::{CountCache, Counting, look_recounted};
 use super::window::{look, resolve_alias};
 use crate::conversation::{
-    Conversation, ConversationId, Harm, History, Source, SummaryDraft, WindowQuery, check_summary,
-    plan_compaction,
+    Conversation, ConversationId, Harm, History, PROTOCOL_22, Source, SummaryDraft, WindowQuery,
+    check_summary, plan_compaction, summary_end,
 };
 use crate::formats::request::SummaryInput;
 use crate::shards::blocking::run_blocking;
@@ -42,6 +42,17 @@ impl Shards {
             other => none(other),
         }
     }
+
+    /// See [`summary_end`]. Also `None` for a missing conversation, and while an older node is a member.
+    pub async fn summary_end(&self, id: &ConversationId, from_seq: u64) -> Result<Option<u64>, ReadError> {
+        if !self.all_speak(PROTOCOL_22) {
+            return Ok(None);
+        }
+        match self.ask(id, ReadOptions::default(), ReadRequest::SummaryEnd { from_seq }).await? {
+            Some(ReadResponse::SummaryEnd(seq)) => Ok(seq),
+            other => none(other),
+        }
+    }
 }
 
 pub(super) async fn compaction(
@@ -54,11 +65,10 @@ pub(super) async fn compaction(
     } else {
         None
     };
-    let counting = Counting::new(asked.model.as_deref(), asked.template, reply_model.as_deref());
-    let Some(plan) = look_recounted(&bodies, counts, counting, None, &asked.query, plan_compaction).await?
-    else {
-        return Ok(None);
-    };
+    let counting = Counting::new(asked.model.as_deref(), asked.template, reply_model.as_deref())
+        .in_format(asked.format.as_deref());
+    let planned = look_recounted(&bodies, counts, &counting, None, &asked.query, plan_compaction).await?;
+    let Some((plan, _)) = planned else { return Ok(None) };
     let Some(plan) = plan? else { return Ok(Some(ReadResponse::Compaction(None))) };
     let estimator = Estimator::parse(&asked.estimator).map_err(internal)?;
     let count = move |text: &str| u64::from(estimator.count(text));
@@ -91,6 +101,13 @@ pub(super) async fn harm(
         check_summary(c, id, history, draft).map(|harm| ReadResponse::Harm { version: c.version(), harm })
     };
     Ok(look(bodies.store, bodies.id, draft, check).await?.transpose()?)
+}
+
+pub(super) async fn end(bodies: BodyReader<'_>, from_seq: u64) -> Result<Option<ReadResponse>, ReadError> {
+    Ok(look(bodies.store, bodies.id, &from_seq, summary_end)
+        .await?
+        .transpose()?
+        .map(ReadResponse::SummaryEnd))
 }
 
 fn internal(error: impl ToString) -> ReadError {

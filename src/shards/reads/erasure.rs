@@ -30,7 +30,7 @@ impl Shards {
         if group >= META_GROUP {
             return Ok(None);
         }
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         let mut search = Search::new(attached, group);
         loop {
             let outcome = match search.leader() {
@@ -78,7 +78,7 @@ impl Shards {
     async fn status_of(&self, replica: &dyn LocalReplica, known: KnownErasure) -> ErasureStatus {
         let KnownErasure { record, named_at, done, assumes_no_archive } = known;
         let group = replica.group();
-        let erasing = &self.0.erasing;
+        let erasing = &self.state.erasing;
         let mut status = ErasureStatus {
             seq: record.seq,
             erased_at_ms: record.erasure.at_ms,

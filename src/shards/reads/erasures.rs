@@ -5,7 +5,7 @@
 use futures_util::future::join_all;
 
 use super::read::none;
-use crate::conversation::{ConversationId, PROTOCOL_21};
+use crate::conversation::ConversationId;
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -23,9 +23,7 @@ const PAGE: usize = 1_000;
 impl Shards {
     /// Tells an import whether it would bring an erased conversation back.
     pub async fn id_use(&self, id: &ConversationId) -> Result<IdUse, ReadError> {
-        // Only an older host rejects this read, so an upgrade that is held does not stop an import.
-        let response = self.ask(id, ReadOptions::default(), ReadRequest::IdUse).await;
-        match response.map_err(|error| self.check_known(PROTOCOL_21).err().unwrap_or(error))? {
+        match self.ask(id, ReadOptions::default(), ReadRequest::IdUse).await? {
             Some(ReadResponse::IdUse(found)) => Ok(found),
             other => none(other)?
                 .ok_or_else(|| ReadError::Internal("another node sent nothing about an ID".into())),
@@ -38,7 +36,7 @@ impl Shards {
         if query.group >= META_GROUP {
             return Ok(ErasurePage::default());
         }
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         let mut search = Search::new(attached, query.group);
         loop {
             let page = match search.leader() {

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use super::merged_ids::{Found, MergedIds};
 use super::newest;
-use crate::conversation::{ConversationId, Description, field_texts};
+use crate::conversation::{ConversationId, Description, PROTOCOL_22, QueueState, field_texts};
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::Deadline;
@@ -49,6 +49,9 @@ struct Collected {
 impl Shards {
     /// Returns the conversations after the cursor that match the query, in the order that it names.
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, ReadError> {
+        if query.order == ListOrder::Oldest || query.queue == Some(QueueState::Failed) {
+            self.check_known(PROTOCOL_22)?;
+        }
         Ok(merge(self.shares((0..GROUPS).collect(), &query).await?, &query))
     }
 
@@ -65,7 +68,7 @@ impl Shards {
         let local = ListQuery { consistency: Consistency::Local, ..query.clone() };
         let mut shares = self.shares(current, &query).await?;
         let attached = self.attached()?;
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         for (node, named) in sources {
             let groups: Vec<u16> = stale.extract_if(.., |group| named.contains(group)).collect();
             if node == attached.local.node_id() {
@@ -90,7 +93,7 @@ impl Shards {
     }
 
     async fn shares(&self, groups: Vec<u16>, query: &ListQuery) -> Result<Vec<ListShare>, ReadError> {
-        let Collected { shares, missed } = self.collect(self.0.request_timeout, groups, query).await?;
+        let Collected { shares, missed } = self.collect(self.state.request_timeout, groups, query).await?;
         missed.map_or(Ok(shares), |(_, why)| Err(why))
     }
 
@@ -206,7 +209,9 @@ impl Attached {
         let query = query.clone();
         let share = move || match query.order {
             ListOrder::Id => share_by_id(&*local, &groups, &query),
-            ListOrder::Updated | ListOrder::Created => newest::share(&*local, &groups, &query),
+            ListOrder::Updated | ListOrder::Created | ListOrder::Oldest => {
+                newest::share(&*local, &groups, &query)
+            }
         };
         run_blocking(share).await
     }

@@ -39,7 +39,7 @@ impl Shards {
         let attached = self.attached()?;
         let lists = attached.local.lists();
         let indexed = query.metadata.iter().filter_map(|(key, text)| lists.label(key, text));
-        let labels = indexed.chain(query.queue.map(|_| Label::QUEUES));
+        let labels = indexed.chain(query.queue.map(Label::of_queue));
         let lists: Vec<_> = labels.take(LISTS_MAX).map(|label| lists.subscribe(label)).collect();
         if lists.is_empty() {
             return Ok(None);

@@ -7,6 +7,7 @@ pub(super) mod edits;
 mod erasure;
 mod erasures;
 mod events;
+mod for_code;
 pub(super) mod fork;
 mod list;
 pub(super) mod list_notices;

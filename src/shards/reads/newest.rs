@@ -106,8 +106,12 @@ pub(super) fn few(lists: &Lists, query: &ListQuery) -> Result<Option<Vec<ListPos
 
 /// The labels of the lists that each contain every conversation that matches the query.
 fn labels(lists: &Lists, query: &ListQuery) -> Vec<Label> {
+    // No other list has this order.
+    if query.order == ListOrder::Oldest {
+        return vec![Label::DUE];
+    }
     let indexed = query.metadata.iter().filter_map(|(key, text)| lists.label(key, text));
-    let of_queues = (query.queue.is_some() && query.order == ListOrder::Updated).then_some(Label::QUEUES);
+    let of_queues = query.queue.filter(|_| query.order == ListOrder::Updated).map(Label::of_queue);
     let labels: Vec<Label> = indexed.chain(of_queues).collect();
     if labels.is_empty() { vec![Label::ALL] } else { labels }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::conversation::{ConversationId, Description, Due, EventId, Fingerprint, PROTOCOL_21};
+use crate::conversation::{ConversationId, Description, Due, EventId, Fingerprint};
 use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -100,7 +100,7 @@ impl Shards {
         let options = ReadOptions { min_version: Some(confirmed), ..LOCAL };
         // If the leader was lost since then, the other replicas may apply this version only once there is a
         // new one. A linearizable read would wait for that too.
-        let version_wait = self.0.request_timeout;
+        let version_wait = self.state.request_timeout;
         match self.ask_within(version_wait, id, options, ReadRequest::Window(read.into())).await? {
             Some(ReadResponse::Window(window)) => Ok(Some(window)),
             other => none(other),
@@ -258,7 +258,7 @@ impl Shards {
             let replica = attached.readable(group_of(id)).ok_or(Unavailable::NotHosted)?;
             return self.serve_here(replica.store(), id, &request).await;
         }
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         let _permit = attached.call_limits.acquire_read(&deadline).await?;
         let read = ForwardedRead { id, options: LOCAL, wait: None, since: None, request: &request };
         match attached.links.read(node, read, deadline.left()).await? {
@@ -276,10 +276,10 @@ impl Shards {
         request: ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
         let asking = async {
-            let _turn = self.0.scan_turns.of_searcher(searcher).await;
+            let _turn = self.state.scan_turns.of_searcher(searcher).await;
             self.ask(id, options, request).await
         };
-        timeout(self.0.request_timeout, asking).await.map_err(|_| Unavailable::SearchLate)?
+        timeout(self.state.request_timeout, asking).await.map_err(|_| Unavailable::SearchLate)?
     }
 
     /// Serves a request here or forwards it, and waits up to `version_wait` for `min_version`.
@@ -290,13 +290,13 @@ impl Shards {
         options: ReadOptions,
         request: ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
-        let since = self.1.of(id);
-        let (response, is_checked) = match self.reach(version_wait, id, options, &request).await? {
-            ReadSource::Here(store) => (self.serve_since(&store, id, since, &request).await?, true),
-            ReadSource::There(response) => (response, self.requires_protocol(PROTOCOL_21)),
+        let since = self.fences.of(id);
+        let response = match self.reach(version_wait, id, options, &request).await? {
+            ReadSource::Here(store) => self.serve_since(&store, id, since, &request).await?,
+            ReadSource::There(response) => response,
         };
         // A replica that lacks the conversation may just be behind, so only the leader can fail the read.
-        if since.is_some() && (response.is_none() || !is_checked) {
+        if since.is_some() && response.is_none() {
             self.check_fence(id).await?;
         }
         Ok(response)
@@ -313,7 +313,7 @@ impl Shards {
     ) -> Result<ReadSource, ReadError> {
         let attached = self.attached()?;
         let group = group_of(id);
-        let deadline = Deadline::after(self.0.request_timeout);
+        let deadline = Deadline::after(self.state.request_timeout);
         let mut search = Search::new(attached, group);
         let linearizable = options.consistency == Consistency::Linearizable;
         let needs_news = linearizable || options.min_version.is_some();
@@ -343,7 +343,7 @@ impl Shards {
                     let others_may_be_ahead = options.min_version.is_some() && !linearizable;
                     let patience = patience_ends.saturating_duration_since(Instant::now());
                     let wait = others_may_be_ahead.then_some(patience.min(HOST_WAIT));
-                    let read = ForwardedRead { id, options, wait, since: self.1.of(id), request };
+                    let read = ForwardedRead { id, options, wait, since: self.fences.of(id), request };
                     match attached.read_elsewhere(read, &mut search, &deadline).await {
                         Ok(ReadOutcome::Responded(Err(ReadError::Unavailable(why)))) => Missed::from(why),
                         Ok(ReadOutcome::Responded(response)) => return response.map(ReadSource::There),

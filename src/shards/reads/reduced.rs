@@ -1,15 +1,17 @@
 //! Reduces the messages of a planned window: shortens oversized parts, and replaces the oldest media
-//! with placeholders until the window fits its size limit.
+//! with placeholders until the window fits its size limit. Old results [for code](super::for_code) are
+//! cleared in the same way, since they too take many bytes and few tokens.
 //!
 //! Bodies are read one at a time and only their reduced form is kept. So memory is bounded by what the window
 //! sends, plus one message.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
+use super::for_code::CodeResults;
 use super::window::{WINDOW_ENTRY_BYTES, WINDOW_FRAME_BYTES};
 use crate::conversation::{ChangedBy, ConversationId, PlannedMessage, Shortened, WindowPlan};
 use crate::formats::family::ThinkTags;
@@ -81,15 +83,24 @@ pub(super) struct Reduced {
     pub(super) notes: Vec<WindowNote>,
     /// The seqs of the log's messages that have lost their media, in order.
     pub(super) without_media: Vec<u64>,
-    /// What last displaced media.
+    /// The seqs of the messages whose results for code are cleared.
+    pub(super) cleared: BTreeSet<u64>,
+    for_code: CodeResults,
+    /// What last displaced media, or results for code.
     pub(super) displaced_by: ChangedBy,
     names_recall: bool,
     pub(super) think_tags: ThinkTags,
 }
 
 impl Reduced {
-    pub(super) fn new(names_recall: bool, think_tags: ThinkTags) -> Reduced {
-        Reduced { names_recall, think_tags, ..Reduced::default() }
+    pub(super) fn new(names_recall: bool, think_tags: ThinkTags, for_code: CodeResults) -> Reduced {
+        Reduced { names_recall, think_tags, for_code, ..Reduced::default() }
+    }
+
+    /// Whether anything is shortened even if the window is within its size limit.
+    pub(super) fn shortens(&self, plan: &WindowPlan) -> bool {
+        let oldest = self.for_code.clearable.first();
+        !plan.shortened.is_empty() || oldest.is_some_and(|result| result.seq < plan.cleared_before)
     }
 
     /// Reduces the messages of a plan.
@@ -101,6 +112,9 @@ impl Reduced {
         limits: SizeLimits,
     ) -> Result<(), ReadError> {
         for message in &plan.messages {
+            if message.seq < plan.cleared_before {
+                self.clear(plan, reader, message).await?;
+            }
             let results = Shortened::of_message(&plan.shortened, message);
             if results.is_empty() {
                 continue;
@@ -153,7 +167,13 @@ impl Reduced {
             while oldest < index && bytes > after_cut || oldest == index && bytes > limits.with_media {
                 let message = &plan.messages[oldest];
                 oldest += 1;
-                if !Shortened::of_message(&plan.replaced_files, message).is_empty() {
+                let before = self.bytes(message);
+                if self.clear(plan, reader, message).await? {
+                    bytes = bytes - before + self.bytes(message);
+                    self.displaced_by = ChangedBy::Message(newest.seq);
+                }
+                let is_awaited = message.to_seq.is_none() && self.for_code.awaited.contains(&message.seq);
+                if is_awaited || !Shortened::of_message(&plan.replaced_files, message).is_empty() {
                     continue;
                 }
                 let Some((body, files)) = read_without_media(reader, cache, message).await? else { continue };
@@ -174,6 +194,23 @@ impl Reduced {
         Ok(())
     }
 
+    /// Clears the results of a message whose code has ended. Returns whether that has changed the message.
+    async fn clear(
+        &mut self,
+        plan: &WindowPlan,
+        reader: &BodyReader<'_>,
+        message: &PlannedMessage,
+    ) -> Result<bool, ReadError> {
+        let has_results = !Shortened::of_message(&self.for_code.clearable, message).is_empty();
+        if !has_results || !self.cleared.insert(message.seq) {
+            return Ok(false);
+        }
+        self.keep(plan, message, read(reader, message).await?).await?;
+        let text = "a result for the provider's code is cleared, since that code has ended".to_owned();
+        self.notes.push(WindowNote { seq: message.seq, text });
+        Ok(true)
+    }
+
     /// Shows `body` for a message, shortened as the plan says.
     async fn keep(
         &mut self,
@@ -181,11 +218,13 @@ impl Reduced {
         message: &PlannedMessage,
         body: Bytes,
     ) -> Result<(), ReadError> {
-        let results = Shortened::of_message(&plan.shortened, message);
+        let mut results = Shortened::of_message(&plan.shortened, message).to_vec();
+        if self.cleared.contains(&message.seq) {
+            results.extend(Shortened::of_message(&self.for_code.clearable, message));
+        }
         let body = if results.is_empty() {
             body
         } else {
-            let results = results.to_vec();
             let names_recall = self.names_recall;
             let loses_block = self.think_tags == ThinkTags::Reasoning
                 && plan.without_reasoning.binary_search(&message.seq).is_ok();

@@ -60,7 +60,7 @@ impl Shards {
         &self,
         work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let thread = timeout(self.0.request_timeout, self.0.scan_turns.of_thread()).await;
+        let thread = timeout(self.state.request_timeout, self.state.scan_turns.of_thread()).await;
         let thread = thread.map_err(|_| Unavailable::SearchLate)?;
         run_blocking(move || {
             let _thread = thread;

@@ -86,8 +86,8 @@ struct Searched {
 
 impl Shards {
     pub async fn search(&self, query: &SearchQuery) -> Result<SearchPage, ReadError> {
-        let deadline = Instant::now() + PAGE_TIME_MAX.min(self.0.request_timeout / 2);
-        let page = timeout(self.0.request_timeout, self.search_until(query, deadline)).await;
+        let deadline = Instant::now() + PAGE_TIME_MAX.min(self.state.request_timeout / 2);
+        let page = timeout(self.state.request_timeout, self.search_until(query, deadline)).await;
         page.map_err(|_| Unavailable::SearchLate)?
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::checkpoints::checkpoints;
-use super::compaction::{compaction, harm};
+use super::compaction::{self, compaction, harm};
 use super::compared::compared;
 use super::edits::edits;
 use super::erasures::id_use;
@@ -13,7 +13,7 @@ use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
 use super::sent::sent;
 use super::window::{usage, window};
-use crate::conversation::{ConversationId, Due};
+use crate::conversation::{ConversationId, Due, PROTOCOL_22};
 use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, inventory, page};
 use crate::shards::routing::copy_wait::CopyWait;
@@ -62,27 +62,28 @@ impl Shards {
         id: &ConversationId,
         request: &ReadRequest,
     ) -> Result<Option<ReadResponse>, ReadError> {
-        let archive = &self.0.archive;
-        let memory = &self.0.response_memory;
+        let archive = &self.state.archive;
+        let memory = &self.state.response_memory;
         let bodies = || BodyReader::new(store, id, archive, self);
         Ok(match *request {
             ReadRequest::Describe => store.read(id, |c, _| c.describe())?.map(ReadResponse::Description),
             ReadRequest::Version => store.read(id, |c, _| c.version())?.map(ReadResponse::Version),
             ReadRequest::Window(ref read) => {
-                let placeholders = &self.0.placeholders;
+                let placeholders = &self.state.placeholders;
                 let bytes_max = self.window_bytes_max();
-                window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max)
+                window(bodies().within(memory), placeholders, &self.state.counts, read, bytes_max)
                     .await?
                     .map(ReadResponse::Window)
             }
             ReadRequest::Usage { at_version } => usage(store, id, at_version).await?.map(ReadResponse::Usage),
             ReadRequest::Compaction(ref asked) => {
-                compaction(bodies().within(memory), &self.0.counts, asked).await?
+                compaction(bodies().within(memory), &self.state.counts, asked).await?
             }
             ReadRequest::Checkpoints(ref query) => {
                 checkpoints(bodies().within(memory), query).await?.map(ReadResponse::Checkpoints)
             }
             ReadRequest::Harm(ref draft) => harm(bodies(), draft).await?,
+            ReadRequest::SummaryEnd { from_seq } => compaction::end(bodies(), from_seq).await?,
             ReadRequest::Events(ref query @ EventsQuery { search: Some(ref search), .. }) => {
                 self.scan(store, id, query, search).await?.map(ReadResponse::Events)
             }
@@ -98,7 +99,8 @@ impl Shards {
                 page::digests(bodies(), first, limit).await?.map(ReadResponse::Digests)
             }
             ReadRequest::Excerpt(from) => {
-                backup::read_excerpt(bodies(), from).await?.map(ReadResponse::Excerpt)
+                let is_final = self.requires_protocol(PROTOCOL_22);
+                backup::read_excerpt(bodies(), from, is_final).await?.map(ReadResponse::Excerpt)
             }
             ReadRequest::Inventory { ref after } => {
                 Some(ReadResponse::Inventory(inventory::read(store.clone(), after.clone()).await?))

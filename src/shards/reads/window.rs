@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::for_code::CodeResults;
 use super::recount::{CountCache, Counting, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
@@ -10,7 +11,7 @@ use super::unplanned;
 use crate::conversation::{
     self, ChangedBy, Conversation, ConversationId, Edit, Fate, History, Learned, Manifest, ManifestBase,
     PlanError, PlannedMessage, ReasoningRule, Reductions, Shortened, Stall, SummaryStatus, WindowPlan,
-    WindowQuery, newest_replies, plan_served_window, plan_usage,
+    WindowQuery, newest_replies, newest_user_message, plan_served_window, plan_usage,
 };
 use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
@@ -36,6 +37,9 @@ const RECOUNTED_MESSAGES: usize = 32;
 /// Maximum number of messages that are read to find a model's name. One reply may be stored as several
 /// messages, and a stopped reply may lack the name.
 const REPLIES_READ_MAX: usize = 4;
+/// Maximum number of plans for one window. It is planned again if it has lost [code](super::for_code), and
+/// the new cut may lose other code.
+const PLANS_MAX: usize = 4;
 /// Larger messages are not read to confirm a [`Stall`]. They are mostly files.
 const STALL_BODY_BYTES_MAX: u32 = 64 << 10;
 
@@ -44,25 +48,26 @@ pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
     counts: &Arc<CountCache>,
-    WindowRead { query, sections, model, is_alias, template }: &WindowRead,
+    WindowRead { query, sections, model, is_alias, template, format }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
     let (reply_model, reasoning) =
         if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
-    let counting = Counting::new(model.as_deref(), *template, reply_model.as_deref()).for_window(query);
+    let counting = Counting::new(model.as_deref(), *template, reply_model.as_deref());
+    let mut counting = counting.in_format(format.as_deref()).for_window(query);
     let names_a_call = model.is_some() || query.reserved_tokens.is_some();
     let mut base = manifest_base(&bodies, query.at_version, names_a_call).await?;
     let is_explained = query.explain;
     let query = &WindowQuery { reasoning, explain: is_explained || base.is_some(), ..*query };
-    let first = planned(&bodies, counts, counting, query, bytes_max, ChangedBy::Nothing).await?;
-    let Some((mut plan, mut summaries)) = first else { return Ok(None) };
+    let first = planned(&bodies, counts, &mut counting, query, bytes_max, ChangedBy::Nothing).await?;
+    let Some((mut plan, mut summaries, for_code)) = first else { return Ok(None) };
     // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
     // `explain`.
     let with_media = bytes_max - bytes_max / 32;
     let with_media = if query.for_request { with_media.min(REQUEST_BYTES_MAX) } else { with_media };
     let stored = plan.messages.iter().map(|message| WINDOW_ENTRY_BYTES + u64::from(message.location.len));
-    let mut reduced = Reduced::new(query.names_recall, counting.template.think_tags);
-    if WINDOW_FRAME_BYTES + stored.sum::<u64>() > with_media || !plan.shortened.is_empty() {
+    let mut reduced = Reduced::new(query.names_recall, counting.template.think_tags, for_code);
+    if WINDOW_FRAME_BYTES + stored.sum::<u64>() > with_media || reduced.shortens(&plan) {
         // Boxed, so that the future of this function stays small for the many windows that need no reduction.
         let limits = SizeLimits { with_media, max: bytes_max };
         Box::pin(reduced.add(&plan, &bodies, placeholders, limits)).await?;
@@ -71,7 +76,7 @@ pub(super) async fn window(
     if reduced.displaced_by != ChangedBy::Nothing && plan.cut.is_some() {
         let same = WindowQuery { at_version: Some(plan.version), ..*query };
         let Some(again) =
-            Box::pin(planned(&bodies, counts, counting, &same, bytes_max, reduced.displaced_by)).await?
+            Box::pin(planned(&bodies, counts, &mut counting, &same, bytes_max, reduced.displaced_by)).await?
         else {
             return Ok(None);
         };
@@ -84,6 +89,8 @@ pub(super) async fn window(
         let mut manifest = Manifest::of(&plan, &base, query.budget_tokens);
         let replaced = Fate::Sent(Reductions::FILES_REPLACED);
         manifest.amend(reduced.without_media.iter().map(|seq| (*seq, *seq, replaced)));
+        let cleared = Fate::Sent(Reductions::RESULTS_CLEARED);
+        manifest.amend(reduced.cleared.iter().map(|seq| (*seq, *seq, cleared)));
         manifest
     });
     if !is_explained {
@@ -186,17 +193,35 @@ fn forecast(plan: &WindowPlan) -> Forecast {
 async fn planned(
     bodies: &BodyReader<'_>,
     counts: &Arc<CountCache>,
-    counting: Counting<'_>,
+    counting: &mut Counting<'_>,
     query: &WindowQuery,
     bytes_max: u64,
     changed_by: ChangedBy,
-) -> Result<Option<(WindowPlan, SummaryStatus)>, ReadError> {
+) -> Result<Option<(WindowPlan, SummaryStatus, CodeResults)>, ReadError> {
     let plan = move |c: &Conversation, id: &_, history: &dyn History, query: &_| {
         plan_served_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
     };
-    match look_recounted(bodies, counts, counting, query.at_version, query, plan).await? {
-        Some(Err(PlanError::TooManyMessages { .. })) => Err(ReadError::WindowTooLarge { bytes_max }),
-        plan => Ok(plan.transpose()?),
+    let mut plans = 0;
+    loop {
+        plans += 1;
+        let planned = look_recounted(bodies, counts, counting, query.at_version, query, plan).await?;
+        let Some((planned, code_runs)) = planned else { return Ok(None) };
+        let (plan, summaries) = match planned {
+            Err(PlanError::TooManyMessages { .. }) => return Err(ReadError::WindowTooLarge { bytes_max }),
+            planned => planned?,
+        };
+        if code_runs.is_empty() {
+            return Ok(Some((plan, summaries, CodeResults::default())));
+        }
+        let find = |c: &Conversation, id: &_, history: &dyn History, at: &u64| {
+            newest_user_message(c, id, history, Some(*at))
+        };
+        let user_message = look(bodies.store, bodies.id, &plan.version, find).await?.transpose()?;
+        let mut for_code = code_runs.in_plan(&plan, user_message.unwrap_or(0));
+        if for_code.lost.is_empty() || plans == PLANS_MAX {
+            return Ok(Some((plan, summaries, for_code)));
+        }
+        counting.lost_code.append(&mut for_code.lost);
     }
 }
 

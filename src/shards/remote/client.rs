@@ -122,6 +122,7 @@ impl<T: RequestTransport> Links for Client<T> {
                 ListOrder::Id => Method::List,
                 ListOrder::Updated => Method::ListNewest,
                 ListOrder::Created => Method::ListCreated,
+                ListOrder::Oldest => Method::ListOldest,
             };
             let response: ListResponse = self.ask(to, method, ListCall::new(groups, query), limit).await?;
             response.share(query.order)

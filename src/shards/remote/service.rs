@@ -47,7 +47,7 @@ impl Shards {
     pub async fn peers_writes_ended(&self) {
         let mut quiet_since = Instant::now();
         while quiet_since.elapsed() < QUIET {
-            if self.0.served.has_writes() {
+            if self.state.served.has_writes() {
                 quiet_since = Instant::now();
             }
             tokio::time::sleep(QUIET_POLL).await;
@@ -58,7 +58,7 @@ impl Shards {
     pub(in crate::shards) async fn serve(&self, method: u16, body: Bytes) -> Result<Bytes, String> {
         let method = Method::from_number(method).ok_or_else(|| format!("unknown method {method}"))?;
         let attached = self.attached().map_err(|why| why.to_string())?;
-        if self.0.failure.is_raised() {
+        if self.state.failure.is_raised() {
             return Err(Unavailable::Failed.to_string());
         }
         attached.metrics().served_for_peers_total.inc();
@@ -82,18 +82,20 @@ impl Shards {
             }
             Method::WaitBeyond => {
                 let call: WaitCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
-                let _permit = self.0.served.try_acquire_wait().ok_or_else(|| "too many waits".to_owned())?;
+                let _permit =
+                    self.state.served.try_acquire_wait().ok_or_else(|| "too many waits".to_owned())?;
                 Ok(message_pack::encode(&attached.serve_wait(&call).await.map_err(|e| e.to_string())?))
             }
-            Method::List | Method::ListNewest | Method::ListCreated => {
+            Method::List | Method::ListNewest | Method::ListCreated | Method::ListOldest => {
                 let order = match method {
                     Method::ListNewest => ListOrder::Updated,
                     Method::ListCreated => ListOrder::Created,
+                    Method::ListOldest => ListOrder::Oldest,
                     _ => ListOrder::Id,
                 };
                 let call: ListCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let permit = self.acquire_read_permit().await.map_err(|e| e.to_string())?;
-                let deadline = Deadline::with_retries(self.0.request_timeout, LIST_RETRIES_MAX);
+                let deadline = Deadline::with_retries(self.state.request_timeout, LIST_RETRIES_MAX);
                 let listed = attached.serve_list(call, order, &deadline).await;
                 Ok(hold_permit(message_pack::encode(&ListResponse::new(order, listed)), Some(permit)))
             }
@@ -104,13 +106,13 @@ impl Shards {
             }
             Method::Erasure => {
                 let number: u64 = message_pack::decode(&body).map_err(|e| e.to_string())?;
-                let deadline = Deadline::after(self.0.request_timeout);
+                let deadline = Deadline::after(self.state.request_timeout);
                 let outcome = self.erasure_here(attached, number, &deadline).await;
                 Ok(message_pack::encode(&ErasureResponse::from(outcome)))
             }
             Method::Erasures => {
                 let query: ErasuresQuery = message_pack::decode(&body).map_err(|e| e.to_string())?;
-                let deadline = Deadline::after(self.0.request_timeout);
+                let deadline = Deadline::after(self.state.request_timeout);
                 let page = attached.erasures_here(query, &deadline).await;
                 Ok(message_pack::encode(&ErasuresResponse::new(page)))
             }
@@ -126,13 +128,13 @@ impl Shards {
         let entry = self.admit(&command).map_err(|error| error.to_string())?;
         // The forwarding node may have waited for the cluster's protocol, and then for a leader, so allow two
         // timeouts.
-        let stamp = attached.check_stamp(&entry, 2 * self.0.request_timeout);
+        let stamp = attached.check_stamp(&entry, 2 * self.state.request_timeout);
         check(group, entry)?;
         if let Err(why) = stamp {
             return Ok(WriteOutcome::NotApplied(why));
         }
-        let deadline = Deadline::after(self.0.request_timeout);
-        let _permit = match self.0.served.acquire_write(command.len(), self.0.request_timeout).await {
+        let deadline = Deadline::after(self.state.request_timeout);
+        let _permit = match self.state.served.acquire_write(command.len(), self.state.request_timeout).await {
             Ok(permit) => permit,
             Err(why) => return Ok(WriteOutcome::NotApplied(why)),
         };
@@ -151,7 +153,7 @@ impl Shards {
         let options = call.options();
         let replica = attached.readable(group_of(id)).ok_or(Unavailable::PeerNotHost)?;
         if options.consistency == Consistency::Linearizable {
-            let deadline = Deadline::after(self.0.request_timeout);
+            let deadline = Deadline::after(self.state.request_timeout);
             match attached.confirm_leader(&*replica, &deadline).await {
                 Ok(()) => {}
                 Err(Missed { why: Unavailable::PeerNotLeader, leader }) => {
@@ -176,14 +178,14 @@ impl Shards {
     /// Waits for a permit to serve this read of another node. Reads for a fork have a separate limit.
     async fn acquire_permit_for(&self, request: &ReadRequest) -> Result<OwnedSemaphorePermit, Unavailable> {
         if request.is_for_a_fork() {
-            return self.0.served.acquire_source_read(self.0.request_timeout).await;
+            return self.state.served.acquire_source_read(self.state.request_timeout).await;
         }
         self.acquire_read_permit().await
     }
 
     /// Waits for a permit to serve a read of another node, up to the request timeout.
     async fn acquire_read_permit(&self) -> Result<OwnedSemaphorePermit, Unavailable> {
-        self.0.served.acquire_read(self.0.request_timeout).await
+        self.state.served.acquire_read(self.state.request_timeout).await
     }
 }
 

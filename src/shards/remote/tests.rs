@@ -225,6 +225,8 @@ fn a_plain_description_keeps_its_first_encoding() {
         is_replying: false,
         queue: None,
         retention: None,
+        losses: None,
+        due_since_ms: None,
     };
     let of_generation = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
     let outcome = |description: Description| Outcome::Settled { created: true, changed: true, description };
@@ -268,7 +270,7 @@ fn a_page_of_erasures_survives_a_round_trip() {
         applied_entries: Some(10),
         ..ErasurePage::default()
     };
-    survives(&ErasuresQuery { group: 1, after: 2, since_ms: 3, is_local: true });
+    survives(&ErasuresQuery { group: 1, after: 2, is_local: true });
     for response in [
         ErasuresResponse::Page(page),
         ErasuresResponse::NotLeader { leader: Some(Wide::from(5)) },
@@ -308,7 +310,7 @@ prop_compose! {
         Description {
             token_budget, trigger_ratio, policy, metadata, status, version, last_seq, created_at_ms,
             updated_at_ms, first_version, expires_at_ms, expires_after_ms, is_replying: false, queue: None,
-            retention: None,
+            retention: None, losses: None, due_since_ms: None,
         }
     }
 }

@@ -64,6 +64,8 @@ methods! {
     Erasures = 23,
     /// Asks for a page of the listing of some groups, the most recently created first.
     ListCreated = 24,
-    /// Waits, for a limited time, until lists have changed. It came with peer protocol 20.
+    /// Waits, for a limited time, until lists have changed.
     ListNotice = 25,
+    /// Asks for a page of the due conversations of some groups, the oldest first.
+    ListOldest = 26,
 }

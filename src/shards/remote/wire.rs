@@ -18,8 +18,7 @@ pub(in crate::shards) struct ReadCall<R = ReadRequest> {
     /// How long to wait for `min_version`. Five seconds if it is not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
-    /// A conversation that was created after this version counts as absent. Nodes before protocol 21 ignore
-    /// this field.
+    /// A conversation that was created after this version counts as absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     #[serde(rename = "question")]

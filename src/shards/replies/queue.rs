@@ -60,7 +60,9 @@ impl Shards {
 }
 
 pub(in crate::shards) async fn serve_queue(bodies: BodyReader<'_>) -> Result<Option<QueuePage>, ReadError> {
-    let planned = bodies.store.read(bodies.id, |c, _| (c.version(), c.queue_state(), c.queued().to_vec()))?;
-    let Some((version, state, queued)) = planned else { return Ok(None) };
-    Ok(Some(QueuePage { version, state, messages: bodies.read_queued(queued).await? }))
+    let planned = bodies.store.read(bodies.id, |c, _| {
+        (c.version(), c.queue_state(), c.has_obligation().then_some(c.losses()), c.queued().to_vec())
+    })?;
+    let Some((version, state, losses, queued)) = planned else { return Ok(None) };
+    Ok(Some(QueuePage { version, state, losses, messages: bodies.read_queued(queued).await? }))
 }

@@ -83,8 +83,17 @@ impl Shards {
         end: EndReply,
     ) -> Result<ReplyInfo, ReplyError> {
         self.check_takes_writes()?;
-        let close = ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::End(end) };
-        self.close_reply(id, guard, close).await
+        let close = |end| {
+            let close = ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::End(end) };
+            self.close_reply(id, guard.clone(), close)
+        };
+        if let Some(with_events) = self.with_events(id, reply, &end).await? {
+            match close(with_events).await {
+                Err(ReplyError::Write(WriteError::TooLarge { .. })) => {}
+                ended => return ended,
+            }
+        }
+        close(end).await
     }
 
     /// Stops a reply, unless it has ended before. Returns once its events are appended.

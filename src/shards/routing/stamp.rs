@@ -9,7 +9,7 @@ use super::attempt::Deadline;
 use super::placement::group_of;
 use super::search::Search;
 use crate::clock::{TOLERANCE, later_ms, now_ms};
-use crate::conversation::{Action, Command, GroupCommand};
+use crate::conversation::{Action, Command, GroupCommand, PROTOCOL_22};
 use crate::shards::{Shards, Unavailable};
 
 impl Shards {
@@ -20,13 +20,16 @@ impl Shards {
         let group = group_of(&command.id);
         if !attached.local.knows_time_for(group) {
             // Boxed, so that this rarely used future does not enlarge the future of every write.
-            Box::pin(attached.await_time(group, Deadline::after(self.0.request_timeout))).await?;
+            Box::pin(attached.await_time(group, Deadline::after(self.state.request_timeout))).await?;
         }
         command.now_ms = now_ms();
         if let Some(later_ms) = later_ms() {
             command.count_expiry_from(later_ms);
         }
         command.identify_erased();
+        if self.requires_protocol(PROTOCOL_22) {
+            command.reach_all_summaries();
+        }
         Ok(command.encode())
     }
 }

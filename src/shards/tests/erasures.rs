@@ -105,7 +105,7 @@ async fn a_page_tells_that_an_event_was_found_in_an_earlier_conversation() {
 async fn any_node_lists_what_was_erased() {
     let id = id("chat");
     let cluster = cluster_with(&id).await;
-    let query = ErasuresQuery { group: group_of(&id), after: 0, since_ms: 0, is_local: false };
+    let query = ErasuresQuery { group: group_of(&id), after: 0, is_local: false };
     let list = async |node, query| cluster.node(node).erasures(query).await.unwrap();
     let before = list(3, query).await;
     assert_eq!((before.erased.len(), before.next), (0, None));

@@ -228,14 +228,14 @@ async fn a_search_ends_its_page_when_the_time_is_up_but_always_makes_progress() 
     };
     let list = ListQuery { limit: 10, ..ListQuery::default() };
     let query = SearchQuery { list, search, selection: None, metadata_keys: None, resume: None };
-    let turn = || shards.0.scan_turns.of_searcher(7);
+    let turn = || shards.state.scan_turns.of_searcher(7);
 
     let mut others = vec![turn().await, turn().await, turn().await, turn().await];
     assert!(matches!(shards.search(&query).await, Err(ReadError::Unavailable(Unavailable::SearchLate))));
 
     // One turn becomes free after the page's time is up.
     let frees_one = async {
-        sleep(shards.0.request_timeout * 3 / 4).await;
+        sleep(shards.state.request_timeout * 3 / 4).await;
         others.pop();
     };
     let (page, ()) = tokio::join!(shards.search(&query), frees_one);

@@ -66,6 +66,7 @@ async fn begin(shards: &Shards, id: &ConversationId, name: &str, chunk: &'static
         chunks: vec![chunk.into()],
         take_over: false,
         write: None,
+        rescue: None,
     };
     let guard = Guard { if_replying: IfReplying::Proceed, ..Guard::default() };
     match shards.begin_reply(id, guard, begin).await {

@@ -76,9 +76,6 @@ pub struct ErasuresQuery {
     pub group: u16,
     /// Only the erasures after this index of the group's log.
     pub after: u64,
-    /// Always 0, and ignored. Nodes of release 0.9.0 require the field.
-    #[serde(default)]
-    pub since_ms: u64,
     /// No leader is needed: a replica responds with what it has applied.
     #[serde(default)]
     pub is_local: bool,

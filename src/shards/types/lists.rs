@@ -14,6 +14,8 @@ pub enum ListOrder {
     Updated,
     /// The most recently created first, then by id.
     Created,
+    /// Only for the conversations in which a reply is due: the one that has waited longest first, then by id.
+    Oldest,
 }
 
 impl ListOrder {
@@ -24,6 +26,7 @@ impl ListOrder {
             Self::Id => 0,
             Self::Updated => of.updated_at_ms,
             Self::Created => of.created_at_ms,
+            Self::Oldest => ListPosition::oldest_first(of.due_since_ms.unwrap_or(of.updated_at_ms)),
         };
         ListPosition::new(time, id.clone())
     }
@@ -32,7 +35,9 @@ impl ListOrder {
     pub fn cursor(self, position: &ListPosition) -> String {
         match self {
             Self::Id => position.id().to_string(),
-            Self::Updated | Self::Created => format!("{}.{}", position.time_ms(), position.id()),
+            Self::Updated | Self::Created | Self::Oldest => {
+                format!("{}.{}", position.time_ms(), position.id())
+            }
         }
     }
 
@@ -40,7 +45,7 @@ impl ListOrder {
     pub fn position_at(self, cursor: &str) -> Option<ListPosition> {
         let (time, id) = match self {
             Self::Id => ("0", cursor),
-            Self::Updated | Self::Created => cursor.split_once('.')?,
+            Self::Updated | Self::Created | Self::Oldest => cursor.split_once('.')?,
         };
         Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(id).ok()?))
     }

@@ -58,6 +58,9 @@ pub struct WindowRead {
     pub is_alias: bool,
     #[serde(flatten)]
     pub template: Template,
+    /// The name of the format of the window's request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
 }
 
 /// What a [`Section`] is recognised by.
@@ -192,6 +195,9 @@ pub struct CompactionRead {
     pub is_alias: bool,
     #[serde(flatten)]
     pub template: Template,
+    /// The name of the format that the windows are read in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
     #[serde(default, skip_serializing_if = "ConvertedTools::is_empty")]
     pub converted: ConvertedTools,
 }
@@ -262,6 +268,19 @@ pub struct StoredEvent {
     /// Where it matches the query's search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hit: Option<Snippet>,
+}
+
+/// How a request names an event.
+#[derive(Clone)]
+pub enum EventName {
+    Seq(u64),
+    /// The id that the client gave the event.
+    Id(String),
+}
+
+/// Reads from any replica that has this version.
+pub fn at_least(version: u64) -> ReadOptions {
+    ReadOptions { consistency: Consistency::Local, min_version: Some(version) }
 }
 
 /// The newest event with an id that a client gave.

@@ -86,8 +86,12 @@ pub(in crate::shards) enum ReadRequest {
     },
     Sent(SentQuery),
     Said(SaidQuery),
-    /// Since protocol 21. Also served if the conversation does not exist.
+    /// Also served if the conversation does not exist.
     IdUse,
+    /// Where a summary ends if its writer has named no end.
+    SummaryEnd {
+        from_seq: u64,
+    },
 }
 
 impl ReadRequest {
@@ -130,6 +134,7 @@ pub(in crate::shards) enum ReadResponse {
     Sent(SentPage),
     Said(SaidPage),
     IdUse(IdUse),
+    SummaryEnd(Option<u64>),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

@@ -26,8 +26,8 @@ use tracing::warn;
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, Conversation, ConversationId, Due, EVENT_RUN, EventRange, EventRef, Fill, FillPart, ForkPin,
-    ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, PROTOCOL_21, Records, Rejection,
-    Uncopied, plan_events,
+    ForkRef, ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied,
+    plan_events,
 };
 use crate::formats::stored::redacted::placeholder;
 use crate::logging::Retried;
@@ -172,7 +172,7 @@ impl Shards {
     /// created. `since` is when the pin was first seen.
     async fn copy(&self, pending: &PendingCopy, since: Instant, pace: &Pace) -> Result<bool, ForkError> {
         let is_done = self.fill_if_created(pending, pace).await?;
-        if !is_done && since.elapsed() < self.0.request_timeout * CREATION_TIMEOUTS {
+        if !is_done && since.elapsed() < self.state.request_timeout * CREATION_TIMEOUTS {
             if !self.settle_creation(pending, since.elapsed()).await? {
                 return Ok(false);
             }
@@ -188,7 +188,7 @@ impl Shards {
         if age < ASK_AFTER {
             return Ok(false);
         }
-        let Ok(members) = self.0.erasing.members().await else { return Ok(false) };
+        let Ok(members) = self.state.erasing.members().await else { return Ok(false) };
         // The request for the fork began before its pin. Half of the age allows for clocks that drift.
         let is_younger = |ms| Duration::from_millis(ms) < age / 2;
         let mut reports = members.reports.iter().map(|(_, report)| report.as_ref().ok()?.forking_ms);
@@ -256,7 +256,7 @@ impl Shards {
             limit: BODIES_MAX,
             limit_bytes: BODIES_BYTES,
         };
-        let bodies = BodyReader::new(&store, id, &self.0.archive, self);
+        let bodies = BodyReader::new(&store, id, &self.state.archive, self);
         // Redactions and locations are looked up under one lock, so each body is the one that the fork
         // expects.
         let planned = store.read_also_hidden(id, |c, history| {
@@ -287,12 +287,7 @@ impl Shards {
         let placeholder = body.and_then(placeholder);
         let placeholder =
             placeholder.ok_or_else(|| ReadError::Internal(format!("event {seq} cannot be read")))?;
-        Ok(FillPart::Redacted {
-            version,
-            seq,
-            placeholder,
-            ends_summaries: self.requires_protocol(PROTOCOL_21),
-        })
+        Ok(FillPart::Redacted { version, seq, placeholder, ends_summaries: true })
     }
 
     fn store_of(&self, id: &ConversationId) -> Result<Arc<GroupStore>, Unavailable> {

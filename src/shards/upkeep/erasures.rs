@@ -32,7 +32,7 @@ pub(in crate::shards) async fn finish_erasures(shards: Weak<ShardsState>) {
         if let Ok(attached) = inner.attached() {
             inner.finish_once(attached).await;
         }
-        let pause = (inner.0.erasing.within() / ROUNDS).clamp(ROUND_MIN, ROUND_MAX);
+        let pause = (inner.state.erasing.within() / ROUNDS).clamp(ROUND_MIN, ROUND_MAX);
         drop(inner);
         sleep(pause).await;
     }
@@ -82,23 +82,23 @@ impl ErasureUpkeep {
 impl Shards {
     /// Sets the time within which erased data must be gone. Only the first call counts.
     pub fn promise_erasure(&self, within: Duration) {
-        let _ = self.0.erasing.within.set(within);
+        let _ = self.state.erasing.within.set(within);
     }
 
     /// Sets how the members' wipe reports are fetched. Only the first call counts.
     pub fn ask_members_by(&self, cluster: Arc<dyn AskMembers>) {
-        let _ = self.0.erasing.members.set(cluster);
+        let _ = self.state.erasing.members.set(cluster);
     }
 
     /// Sets how the archive's progress is checked. Without this, erasures of conversations that were archived
     /// stay open. Only the first call counts.
     pub fn ask_archive_by(&self, archive: Arc<dyn AskArchive>) {
-        let _ = self.0.erasing.archive.set(archive);
+        let _ = self.state.erasing.archive.set(archive);
     }
 
     /// Whether this node is configured with an archive.
     pub fn has_archive(&self) -> bool {
-        self.0.erasing.archive.get().is_some()
+        self.state.erasing.archive.get().is_some()
     }
 
     async fn finish_once(&self, attached: &Attached) {
@@ -110,13 +110,13 @@ impl Shards {
         let metrics = attached.metrics();
         metrics.erasures_open.set(open.map(|open| open.count as i64).sum());
         metrics.erasure_oldest_seconds.set(age as i64);
-        let promised = self.0.erasing.within().as_secs();
+        let promised = self.state.erasing.within().as_secs();
         metrics.erasure_late_seconds.set(age.saturating_sub(promised) as i64);
         // The entry's time decides which erasures are forgotten, so propose nothing unless the clocks agree.
         if !attached.local.is_time_agreed() {
             return;
         }
-        let members = if oldest.is_some() { self.0.erasing.members().await.ok() } else { None };
+        let members = if oldest.is_some() { self.state.erasing.members().await.ok() } else { None };
         for (open, replica) in led {
             let done = match (open, &members) {
                 (Some(open), Some(members)) => self.done(&*replica, open, members),
@@ -144,7 +144,7 @@ impl Shards {
         let mut records = replica.store().erasures_from(open.from, RECORDS_MAX).ok()?;
         records.retain(|(at, _)| *at <= wiped.min(settled));
         let has_archive = self.has_archive();
-        let left = self.0.erasing.oldest_with_rows(replica, &records);
+        let left = self.state.erasing.oldest_with_rows(replica, &records);
         let upto = left.map_or(u64::MAX, |(at, _)| at - 1);
         // An entry has one list of removed nodes for all its erasures, so it only covers erasures with the
         // same list.

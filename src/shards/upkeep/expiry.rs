@@ -6,7 +6,7 @@
 //! Unless the clocks of a majority of the members agree, a leader proposes nothing: it might end
 //! conversations too early.
 //!
-//! It also waits with the expiries that a [long stop](super::long_stops) of its node has made overdue.
+//! It also waits with the expiries that a [long stop](super::long_stops) of any node has made overdue.
 //!
 //! The store knows when the next conversation of each group expires. The node waits for the first of these
 //! times, or until the store reports an earlier one.
@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
+use super::long_stops::LongStops;
 use crate::clock::now_ms;
 use crate::conversation::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 use crate::peer::Beats;
@@ -43,10 +44,19 @@ pub(in crate::shards) async fn end_conversations(
     mut earlier_ends: watch::Receiver<()>,
     beats: Beats,
 ) {
-    let stops = shards.upgrade().and_then(|inner| inner.long_stops.get().cloned()).unwrap_or_default();
+    let hold = shards.upgrade().and_then(|inner| inner.hold.get().cloned());
     let mut held = 0..0;
     loop {
+        let stops = match &hold {
+            Some(hold) => hold.stops().await,
+            None => Some(LongStops::default()),
+        };
         let Some(inner) = shards.upgrade().map(Shards::of) else { return };
+        let Some(stops) = stops else {
+            drop(inner);
+            sleep(LOOK_INTERVAL).await;
+            continue;
+        };
         let now_ms = now_ms();
         let release_ms = stops.next_release_ms(now_ms);
         if held != stops.held(now_ms) {
@@ -110,8 +120,7 @@ impl Shards {
             let conversations: usize = stores.iter().filter_map(|store| store.count_held(&held).ok()).sum();
             if conversations > 0 {
                 let until = Timestamp::from_millisecond(release_ms as i64).unwrap_or(Timestamp::MAX);
-                let reason =
-                    "they were overdue when this node started after a long stop. A write renews them";
+                let reason = "they were overdue when a node started after a long stop. A write renews them";
                 warn!(event = "expiries_held", conversations, %until, reason);
             }
         });

@@ -9,8 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
@@ -22,22 +21,21 @@ use crate::files;
 const FILE: &str = "stops.json";
 const LONG_STOP_MS: u64 = 3_600_000;
 const HOLD_MS: u64 = 7 * 86_400_000;
-/// How often a node notes that it runs. A stop can seem longer by this much.
-const NOTE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The long stops of this node. By default there are none, and nothing is held.
+/// The long stops that this node knows: its own, and those of [other nodes](super::hold). By default there
+/// are none, and nothing is held.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct LongStops {
+pub(super) struct LongStops {
     /// When the node last ran.
     running_at_ms: u64,
     /// The starts after long stops: those of the last week, and the one before them.
-    starts_ms: BTreeSet<u64>,
+    pub(super) starts_ms: BTreeSet<u64>,
 }
 
 impl LongStops {
     /// Reads the file in a data directory, and counts this start. A node with data but without a readable
     /// file may have been stopped for any time.
-    pub fn at_start(data_dir: &Path, has_data: bool) -> LongStops {
+    pub(super) fn at_start(data_dir: &Path, has_data: bool) -> LongStops {
         if !has_data {
             return LongStops::default();
         }
@@ -49,9 +47,21 @@ impl LongStops {
         if now_ms.saturating_sub(self.running_at_ms) > LONG_STOP_MS {
             self.starts_ms.insert(now_ms);
         }
+        self.forget_released(now_ms);
+        self
+    }
+
+    /// Adds the starts of other nodes. Returns whether that has changed anything.
+    pub(super) fn add(&mut self, starts_ms: BTreeSet<u64>, now_ms: u64) -> bool {
+        let before = self.starts_ms.clone();
+        self.starts_ms.extend(starts_ms);
+        self.forget_released(now_ms);
+        self.starts_ms != before
+    }
+
+    fn forget_released(&mut self, now_ms: u64) {
         let released_ms = self.held(now_ms).start;
         self.starts_ms.retain(|start_ms| *start_ms >= released_ms);
-        self
     }
 
     /// The due times that are held at `now_ms`.
@@ -67,21 +77,13 @@ impl LongStops {
     }
 
     /// Saves the starts, and that the node runs now.
-    pub async fn save(&mut self, data_dir: &Path) {
+    pub(super) async fn save(mut self, data_dir: &Path) {
         self.running_at_ms = now_ms();
-        let (path, json) = (data_dir.join(FILE), serde_json::to_vec(self));
+        let (path, json) = (data_dir.join(FILE), serde_json::to_vec(&self));
         let saved = tokio::task::spawn_blocking(move || files::replace(&path, &json?)).await;
         // The node can go on: an outdated file only makes its next start hold more.
         if let Err(error) = saved.unwrap_or_else(|error| Err(io::Error::other(error))) {
             warn!(event = "stops_not_saved", %error);
-        }
-    }
-
-    /// Notes from time to time that the node runs. Never returns.
-    pub async fn keep_saved(mut self, data_dir: PathBuf) {
-        loop {
-            tokio::time::sleep(NOTE_INTERVAL).await;
-            self.save(&data_dir).await;
         }
     }
 }
@@ -106,6 +108,15 @@ mod tests {
         assert!(stops.held(19 * DAY).is_empty());
         let stops = restarted(stops, 20 * DAY, 30 * DAY);
         assert_eq!((stops.held(30 * DAY), stops.starts_ms.len()), (12 * DAY..30 * DAY, 2));
+    }
+
+    #[test]
+    fn the_stops_of_other_nodes_hold_no_longer_than_they_do_there() {
+        let mut stops = LongStops::default();
+        assert!(!stops.add(BTreeSet::new(), 12 * DAY), "an ordinary join");
+        assert!(stops.add([9 * DAY].into(), 12 * DAY));
+        assert_eq!((stops.held(12 * DAY), stops.next_release_ms(12 * DAY)), (0..9 * DAY, 16 * DAY));
+        assert!(stops.held(16 * DAY).is_empty() && !stops.add([DAY].into(), 16 * DAY));
     }
 
     #[test]

@@ -3,5 +3,7 @@
 pub(super) mod copies;
 pub(super) mod erasures;
 pub(super) mod expiry;
-pub(super) mod long_stops;
+pub(super) mod hold;
+mod long_stops;
 pub(super) mod replies;
+pub(super) mod turns;

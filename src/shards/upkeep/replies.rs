@@ -1,8 +1,10 @@
 //! Maintains the replies of the groups that are led here: abandons replies whose writer is silent, finishes
-//! those that were closed but not finished, packs long ones, and forgets old ones.
+//! those that were closed but not finished, packs long ones, and forgets old ones. Also expires the leases of
+//! workers that run tools.
 //!
 //! Silence is measured on this node's own clock, from when it first saw the writer's last entry. So a new
-//! leader waits a whole idle period, and so does a leader that could not accept chunks for a while.
+//! leader waits a whole idle period, and so does a leader that could not accept chunks for a while. A lease
+//! is timed in the same way, so an election only lengthens it.
 //!
 //! On a full disk no reply can continue or end. An overdue conversation then expires without waiting for its
 //! replies.
@@ -16,7 +18,9 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::clock::now_ms;
-use crate::conversation::{Action, Chunks, ConversationId, Guard, Outcome, ReplyInfo, ReplyNeed, ReplyStep};
+use crate::conversation::{
+    Action, Chunks, ConversationId, Guard, Lease, Outcome, ReplyInfo, ReplyNeed, ReplyStep,
+};
 use crate::peer::Beats;
 use crate::shards::blocking::run_blocking;
 use crate::shards::handle::{Shards, ShardsState};
@@ -36,6 +40,16 @@ struct Due {
     need: ReplyNeed,
 }
 
+/// A lease that the leader times.
+struct Leased {
+    group: u16,
+    id: ConversationId,
+    lease: Lease,
+}
+
+/// When each lease was first seen, by its group and its `begun`.
+type SeenLeases = HashMap<(u16, u64), Instant>;
+
 /// The state of each watched reply at the last scan, and since when it is unchanged. The key is the reply's
 /// group and its `begun`. The state is [`ReplyNeed::Watch::heard`], or `None` once the reply is closed.
 type Seen = HashMap<(u16, u64), (Option<u64>, Instant)>;
@@ -50,20 +64,23 @@ enum Job {
 /// Runs until the shards are dropped.
 pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Beats) {
     let mut seen = Seen::new();
+    let mut seen_leases = SeenLeases::new();
     let mut full_since = None;
     loop {
         beats.wait(LOOK_INTERVAL).await;
         let Some(shards) = shards.upgrade().map(Shards::of) else { return };
-        let mut due = shards.due_replies().await.unwrap_or_else(|error| {
+        let (mut due, mut leases) = shards.due_replies().await.unwrap_or_else(|error| {
             warn!(event = "reply_upkeep_failed", %error);
-            Vec::new()
+            Default::default()
         });
         let is_full = shards.attached().is_ok_and(|attached| !attached.local.has_space());
         full_since = is_full.then(|| full_since.unwrap_or_else(Instant::now));
         if let Some(since) = full_since {
+            leases.clear();
             shards.expire_stalled(std::mem::take(&mut due), since.elapsed()).await;
         }
         let jobs = plan(due, &mut seen, Instant::now());
+        let expired = expired(leases, &mut seen_leases, Instant::now());
         let shards = &shards;
         let work = stream::iter(jobs).for_each_concurrent(CONCURRENT_MAX, |(due, job)| async move {
             // The next scan finds a failed job again.
@@ -76,7 +93,25 @@ pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Be
             }
         });
         work.await;
+        let expiries = stream::iter(expired).for_each_concurrent(CONCURRENT_MAX, |leased| async move {
+            if let Err(error) = shards.expire_lease(leased).await {
+                debug!(event = "reply_upkeep_deferred", %error);
+            }
+        });
+        expiries.await;
     }
+}
+
+/// The leases whose time is over. Those that are not in `leases` leave `seen`.
+fn expired(mut leases: Vec<Leased>, seen: &mut SeenLeases, now: Instant) -> Vec<Leased> {
+    let before = std::mem::take(seen);
+    leases.retain(|Leased { group, lease, .. }| {
+        let key = (*group, lease.begun);
+        let since = before.get(&key).copied().unwrap_or(now);
+        seen.insert(key, since);
+        now - since >= Duration::from_secs(lease.seconds.into())
+    });
+    leases
 }
 
 /// Decides what to do now. Replies that are not in `due` leave `seen`.
@@ -109,23 +144,31 @@ fn plan(due: Vec<Due>, seen: &mut Seen, now: Instant) -> Vec<(Due, Job)> {
 }
 
 impl Shards {
-    /// The replies that need an action, in the groups that are led here and can commit.
-    async fn due_replies(&self) -> Result<Vec<Due>, ReadError> {
-        let Ok(attached) = self.attached() else { return Ok(Vec::new()) };
+    /// The replies that need an action, and the leases, in the groups that are led here and can commit.
+    async fn due_replies(&self) -> Result<(Vec<Due>, Vec<Leased>), ReadError> {
+        let Ok(attached) = self.attached() else { return Ok(Default::default()) };
         // Without an agreed time, use 0, which selects only the actions that do not depend on the date.
         let now_ms = if attached.local.is_time_agreed() { now_ms() } else { 0 };
         let mut replicas = attached.local.hosted();
         replicas.retain(|replica| {
             replica.store().may_have_due_replies(now_ms) && attached.leads(replica) && replica.has_majority()
         });
-        let due = if replicas.is_empty() {
-            Vec::new()
+        let (due, leases) = if replicas.is_empty() {
+            Default::default()
         } else {
             run_blocking(move || due_in(&replicas, now_ms)).await?
         };
         let open = due.iter().filter(|due| due.reply.end.is_none()).count();
         attached.metrics().replies_open.set(open as i64);
-        Ok(if self.rejects_writes() { Vec::new() } else { due })
+        Ok(if self.rejects_writes() { Default::default() } else { (due, leases) })
+    }
+
+    async fn expire_lease(&self, Leased { id, lease, .. }: Leased) -> Result<(), ReplyError> {
+        let outcome = self.propose(&id, Action::ExpireLease { begun: lease.begun }).await?;
+        if matches!(outcome, Outcome::Written(written) if !written.deduped) {
+            self.attached().map_err(ReadError::from)?.metrics().leases_expired_total.inc();
+        }
+        Ok(())
     }
 
     /// Expires the overdue conversations whose replies have all been stalled for their idle time. Appending
@@ -185,18 +228,20 @@ impl Shards {
     }
 }
 
-fn due_in(replicas: &[Arc<dyn LocalReplica>], now_ms: u64) -> Result<Vec<Due>, StoreError> {
+fn due_in(replicas: &[Arc<dyn LocalReplica>], now_ms: u64) -> Result<(Vec<Due>, Vec<Leased>), StoreError> {
     let mut due = Vec::new();
+    let mut leases = Vec::new();
     for replica in replicas {
         let group = replica.group();
         match replica.store().due_replies(now_ms) {
             Ok(found) => {
-                due.extend(found.into_iter().map(|(id, reply, need)| Due { group, id, reply, need }))
+                due.extend(found.replies.into_iter().map(|(id, reply, need)| Due { group, id, reply, need }));
+                leases.extend(found.leases.into_iter().map(|(id, lease)| Leased { group, id, lease }));
             }
             // The replica was just removed, or a snapshot is replacing its state.
             Err(error) if error.is_unreadable() => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(due)
+    Ok((due, leases))
 }

@@ -26,7 +26,7 @@ impl GroupStore {
         let state = self.lock_verified_for([position.id()])?;
         let conversation = self.record_uncached(&state, position.id())?;
         let there = conversation.filter(|conversation| {
-            label.time_of(conversation) == position.time_ms() && !conversation.is_hidden()
+            label.time_of(conversation) == Some(position.time_ms()) && !conversation.is_hidden()
         });
         let description = there.map(|conversation| conversation.describe_in_list());
         if description.is_none() {
@@ -44,7 +44,7 @@ impl GroupStore {
             Err(error) => return Err(error),
         }
         let conversation = self.record_uncached(&state, position.id())?;
-        if conversation.is_none_or(|conversation| label.time_of(&conversation) != position.time_ms()) {
+        if conversation.is_none_or(|conversation| label.time_of(&conversation) != Some(position.time_ms())) {
             self.shared.lists.forget(label, position);
         }
         Ok(())

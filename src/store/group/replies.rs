@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::GroupStore;
 use crate::conversation::{
-    ChunkWrite, ConversationId, Due, Location, Outcome, Rejection, ReplyInfo, ReplyNeed,
+    ChunkWrite, ConversationId, Due, Lease, Location, Outcome, Rejection, ReplyInfo, ReplyNeed,
 };
 use crate::store::state::GroupState;
 use crate::store::{Applied, StoreError, Topic};
@@ -13,6 +13,13 @@ use crate::store::{Applied, StoreError, Topic};
 /// Maximum number of conversations that one scan for overdue replies returns. Conversations in which a reply
 /// is still being written come first.
 const DUE_MAX: usize = 1_024;
+
+/// What needs something from the leader.
+#[derive(Default, PartialEq, Debug)]
+pub(crate) struct DueReplies {
+    pub(crate) replies: Vec<(ConversationId, ReplyInfo, ReplyNeed)>,
+    pub(crate) leases: Vec<(ConversationId, Lease)>,
+}
 
 impl GroupStore {
     /// Applies the writes of one entry under one lock. They change no version, list or due time.
@@ -53,16 +60,13 @@ impl GroupStore {
         Ok(Outcome::Chunks(results))
     }
 
-    /// Whether a reply may be open, or may have to be forgotten by now. Costs nothing.
+    /// Whether a reply or a lease may be open, or a reply may have to be forgotten by now. Costs nothing.
     pub(crate) fn may_have_due_replies(&self, now_ms: u64) -> bool {
         self.next_reply_ms.load(Ordering::Relaxed) <= now_ms
     }
 
-    /// Returns the replies that need something from the leader at this time. Reads the index.
-    pub(crate) fn due_replies(
-        &self,
-        now_ms: u64,
-    ) -> Result<Vec<(ConversationId, ReplyInfo, ReplyNeed)>, StoreError> {
+    /// Returns the replies and the leases that need something from the leader at this time. Reads the index.
+    pub(crate) fn due_replies(&self, now_ms: u64) -> Result<DueReplies, StoreError> {
         // Reset the hint before reading. A change that is applied from here on lowers it again.
         self.next_reply_ms.store(u64::MAX, Ordering::Relaxed);
         let found = self.due(replies_due_by(now_ms), DUE_MAX).and_then(|due| {
@@ -71,12 +75,14 @@ impl GroupStore {
             Ok((due, next.first().map_or(u64::MAX, |(due, _)| due.at_ms())))
         });
         self.next_reply_ms.fetch_min(found.as_ref().map_or(0, |(_, next_ms)| *next_ms), Ordering::Relaxed);
-        let mut replies = Vec::new();
+        let mut due = DueReplies::default();
         for (_, id) in found?.0 {
-            let needs = self.read(&id, |c, _| c.reply_needs(now_ms))?.unwrap_or_default();
-            replies.extend(needs.into_iter().map(|(reply, need)| (id.clone(), reply, need)));
+            let (needs, lease) =
+                self.read(&id, |c, _| (c.reply_needs(now_ms), c.lease()))?.unwrap_or_default();
+            due.replies.extend(needs.into_iter().map(|(reply, need)| (id.clone(), reply, need)));
+            due.leases.extend(lease.map(|lease| (id, lease)));
         }
-        Ok(replies)
+        Ok(due)
     }
 
     /// Counts the open replies of all conversations. Reads the index if there may be any.
@@ -115,6 +121,7 @@ mod tests {
             chunks: Vec::new(),
             take_over: false,
             write: None,
+            rescue: None,
         };
         fixture.command("c0", Action::BeginReply(Box::new(begin)));
         let write = |name, from| {
@@ -135,14 +142,14 @@ mod tests {
             fixture.store.read(&id("c0"), |c, _| c.plan_replies(&RepliesQuery::Chunks(reply.clone(), 0)));
         assert_eq!(plan.unwrap().unwrap().locations.len(), 2);
         assert_eq!(
-            (fixture.store.due_replies(1).unwrap().len(), fixture.store.open_replies().unwrap()),
+            (fixture.store.due_replies(1).unwrap().replies.len(), fixture.store.open_replies().unwrap()),
             (1, 1)
         );
 
         let mut erase = crate::conversation::Command::new(id("c0"), 0, Action::Erase);
         erase.identify_erased();
         fixture.apply(erase.encode());
-        assert_eq!(fixture.store.due_replies(1).unwrap(), []);
+        assert_eq!(fixture.store.due_replies(1).unwrap(), DueReplies::default());
         assert!(!fixture.store.may_have_due_replies(u64::MAX - 1));
         let late = fixture.store.outcome_if_erased(&write("c0", 2)).unwrap();
         assert_eq!(late, Some(Outcome::Rejected(Rejection::NotFound)), "it does not get into the log");

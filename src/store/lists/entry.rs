@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::conversation::{Conversation, ConversationId};
+use crate::conversation::{Conversation, ConversationId, QueueState};
 use crate::store::index::IndexError;
 
 pub(super) type ListEntry = Box<[u8]>;
@@ -28,6 +28,11 @@ impl ListPosition {
         Self { time_ms: Reverse(time_ms), id }
     }
 
+    /// Converts a time so that older ones come first in a list, and converts such a time back.
+    pub fn oldest_first(time_ms: u64) -> u64 {
+        !time_ms
+    }
+
     pub fn time_ms(&self) -> u64 {
         self.time_ms.0
     }
@@ -40,18 +45,37 @@ impl ListPosition {
 impl Label {
     /// The list of all conversations.
     pub(crate) const ALL: Self = Self(0);
-    /// The list of the conversations whose queue needs attention. It has no counterpart in the order of
-    /// creation.
+    /// The list of the conversations whose queue needs attention. Like the next two, it has no counterpart in
+    /// the order of creation.
     pub(crate) const QUEUES: Self = Self(2);
+    /// The conversations in which a reply is due, the one that has waited longest first.
+    pub(crate) const DUE: Self = Self(4);
+    /// The conversations whose turn has failed. They are not in [`Label::QUEUES`], because they accumulate.
+    pub(crate) const FAILED: Self = Self(6);
+    /// The lowest label of a metadata value.
+    const FIRST_OF_VALUES: u64 = 8;
+
+    /// The list that has the conversations whose queue is in this state, by their last change.
+    pub(crate) fn of_queue(state: QueueState) -> Self {
+        if state == QueueState::Failed { Self::FAILED } else { Self::QUEUES }
+    }
 
     /// The list of the same conversations in the order of their creation.
     pub(crate) fn by_creation(self) -> Self {
         Self(self.0 | 1)
     }
 
-    /// The time by which this list orders a conversation.
-    pub(in crate::store) fn time_of(self, conversation: &Conversation) -> u64 {
-        if self == self.by_creation() { conversation.created_at_ms() } else { conversation.updated_at_ms() }
+    /// The time by which this list orders a conversation. `None` if its queue does not belong in this list.
+    pub(in crate::store) fn time_of(self, conversation: &Conversation) -> Option<u64> {
+        let is_in = |state| conversation.queue_state() == Some(state);
+        let updated_at_ms = conversation.updated_at_ms();
+        match self {
+            Self::DUE => is_in(QueueState::Due)
+                .then(|| ListPosition::oldest_first(conversation.due_since_ms().unwrap_or(updated_at_ms))),
+            Self::FAILED => is_in(QueueState::Failed).then_some(updated_at_ms),
+            _ if self == self.by_creation() => Some(conversation.created_at_ms()),
+            _ => Some(updated_at_ms),
+        }
     }
 
     /// The list of the conversations with this text under this metadata key. Two values may share a list, so
@@ -61,7 +85,7 @@ impl Label {
         hasher.update(key.as_bytes());
         hasher.update(&[0]);
         hasher.update(text.as_bytes());
-        Self(hasher.digest().max(4) & !1)
+        Self(hasher.digest().max(Self::FIRST_OF_VALUES) & !1)
     }
 
     pub(super) fn entry(self, time_ms: u64, id: &ConversationId) -> ListEntry {

@@ -15,7 +15,10 @@ use crate::conversation::{Conversation, ConversationId, field_texts};
 pub(in crate::store) struct Listed {
     created_at_ms: u64,
     updated_at_ms: u64,
-    has_queue: bool,
+    /// Its list by the state of its queue.
+    queue: Option<Label>,
+    /// Its time in [`Label::DUE`].
+    due_ms: Option<u64>,
     /// Its lists by metadata. `None`: there are none.
     labels: Option<Arc<[Label]>>,
 }
@@ -32,7 +35,7 @@ impl Listed {
     /// The lists that contain the conversation because of its metadata or its queue.
     pub(super) fn filter_labels(&self) -> impl Iterator<Item = Label> {
         let of_metadata = self.labels.iter().flat_map(|labels| labels.iter().copied());
-        of_metadata.chain(self.has_queue.then_some(Label::QUEUES))
+        of_metadata.chain(self.queue)
     }
 
     /// The conversation's entries. Omits the entries by creation if `other` has the same ones, so that an
@@ -48,8 +51,8 @@ impl Listed {
             .is_some_and(|other| (other.created_at_ms, &other.labels) == (self.created_at_ms, &self.labels));
         let by_creation = (!stays).then(|| labels.clone()).into_iter().flatten();
         let by_creation = by_creation.map(move |label| label.by_creation().entry(self.created_at_ms, id));
-        let labels = labels.chain(self.has_queue.then_some(Label::QUEUES));
-        labels.map(move |label| label.entry(self.updated_at_ms, id)).chain(by_creation)
+        let by_change = labels.chain(self.queue).map(move |label| label.entry(self.updated_at_ms, id));
+        by_change.chain(by_creation).chain(self.due_ms.map(|due_ms| Label::DUE.entry(due_ms, id)))
     }
 }
 
@@ -61,10 +64,12 @@ impl KnownLabels {
         if !lists.keys().is_empty() && metadata.as_ptr() != self.metadata.as_ptr() {
             *self = Self { metadata: metadata.clone(), labels: lists.labels(metadata) };
         }
+        let queue = conversation.queue_state().map(Label::of_queue);
         Listed {
             created_at_ms: conversation.created_at_ms(),
             updated_at_ms: conversation.updated_at_ms(),
-            has_queue: conversation.queue_state().is_some(),
+            queue,
+            due_ms: queue.and_then(|_| Label::DUE.time_of(conversation)),
             labels: self.labels.clone(),
         }
     }

@@ -263,8 +263,8 @@ impl State {
         if self.completeness == Completeness::Partial {
             return 0;
         }
-        // Lists that were made without this seed lack the order by creation.
-        let mut hasher = Xxh3::with_seed(1);
+        // Lists that were made with a lower seed lack the due conversations, or the order by creation.
+        let mut hasher = Xxh3::with_seed(2);
         for (group, upto) in &self.groups {
             let Some(Applied { term, leader, index }) = upto else { continue };
             for field in [u64::from(*group), *term, *leader, *index] {

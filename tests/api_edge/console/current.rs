@@ -23,7 +23,8 @@ async fn redacted_text_leaves_every_open_view() {
         operator.loses(&secret(seq)).await;
     }
     operator.sees(&secret(57)).await;
-    let checks = "performance.getEntriesByType('resource').filter((it) => it.name.includes('/chat?')).length";
+    let checks =
+        "performance.getEntriesByType('resource').filter((it) => it.name.includes('prefix=chat')).length";
     let so_far = operator.page.eval(checks).await;
     operator.page.until(&format!("{checks} >= {so_far} + 2")).await;
     let searches =
@@ -140,4 +141,34 @@ async fn a_tab_has_one_stream_and_none_while_it_is_hidden() {
         has_streams(1).await;
     }
     assert_eq!(operator.page.complaints, [""; 0]);
+}
+
+#[tokio::test]
+async fn open_settings_follow_the_retention_period() {
+    let Some(mut operator) = Operator::new().await else { return };
+    operator.client.create("chat").await;
+    operator.open("conversations/chat/0/settings").await;
+    operator.sees("Policy").await;
+    for days in [90, 30] {
+        let period = json!({"seconds": days * 86_400, "grace_seconds": 1});
+        operator.send(Method::PUT, "chat/retention", period).await;
+        operator.sees(&format!("{days} d, ends")).await;
+    }
+    operator.delete("chat/retention").await;
+    operator.loses("Retention period").await;
+}
+
+#[tokio::test]
+async fn the_list_follows_a_turn_from_due_to_failed() {
+    let Some(mut operator) = Operator::new().await else { return };
+    operator.send(Method::POST, "chat/events", json!({"create": {}, "due": true, "event": user("Hi")})).await;
+    operator.open("conversations").await;
+    operator.sees("reply due").await;
+    let begun = operator.send(Method::PUT, "chat/replies/r1", json!({"format": "text", "attempts": 1})).await;
+    operator.sees("replying").await;
+    operator.loses("reply due").await;
+    let end = format!("chat/replies/r1/end?writer={}", begun["writer"].as_str().unwrap());
+    operator.send(Method::POST, &end, json!({"error": "Rate limit reached"})).await;
+    operator.sees("turn failed").await;
+    operator.loses("replying").await;
 }

@@ -137,6 +137,35 @@ async fn a_turn_with_one_tool_round_takes_four_requests() {
 }
 
 #[tokio::test]
+async fn a_pipe_records_an_overflow_before_any_output_and_no_other_error() {
+    let overflow =
+        json!({"code": "context_length_exceeded", "message": "Your input exceeds the context window."});
+    let outage = json!({"code": "server_error", "message": "Try again."});
+    let created = json!({"type": "response.created", "response": {"id": "resp_1"}});
+    let failed = |error: &Value| {
+        let response = json!({"instructions": "Explain context_length_exceeded.", "error": error});
+        json!({"type": "response.failed", "response": response})
+    };
+    let role = json!({"choices": [{"index": 0, "delta": {"role": "assistant"}}]});
+    for (format, chunks, shrinks) in [
+        ("openai-responses", [created.clone(), failed(&overflow)], true),
+        ("openai-responses", [created, failed(&outage)], false),
+        ("openai-chat", [role, json!({"error": overflow})], true),
+        ("openai-chat", [delta("Half", None), json!({"error": overflow})], false),
+    ] {
+        let chat = Chat::fresh();
+        let turn = [message("Go on."), said("assistant", &"word ".repeat(400))];
+        let mut history: Vec<Value> = turn.iter().cycle().take(40).cloned().collect();
+        history.push(message("Hello?"));
+        let first = chat.begin("r1", json!({"format": format, "create": {}, "events": history})).await;
+        assert_eq!(chat.pipe(&first, &chunks).await["status"], "failed");
+        let second = chat.begin("r2", json!({"format": format, "events": [message("Hello?")]})).await;
+        let tokens = |call: &Call| call.begun["input_tokens"].as_u64().unwrap();
+        assert_eq!(tokens(&second) < tokens(&first), shrinks, "{chunks:?}");
+    }
+}
+
+#[tokio::test]
 async fn end_records_the_receipt_of_chunks_and_of_a_whole_response() {
     let chat = Chat::fresh();
     let streamed = chat.begin("r1", json!({"create": {}, "event": message("One")})).await;
@@ -320,5 +349,48 @@ async fn a_stop_of_the_turn_stops_its_open_replies() {
     chat.stop().await;
     for call in [first, second] {
         assert_eq!(chat.end(&call, json!({})).await["status"], "stopped");
+    }
+}
+
+#[tokio::test]
+async fn a_redaction_during_a_tool_costs_the_result_only_if_it_hits_the_call() {
+    for (seq, rewritten) in [(1, false), (2, true)] {
+        let chat = Chat::fresh();
+        let version = chat.run_tool().await;
+        assert!(chat.send(Method::DELETE, &format!("/events/{seq}"), json!({})).await.is_success());
+        let late = chat.try_begin("r2", json!({"events": [result()], "if_transcript": version})).await;
+        late.fails(409, "moved_on");
+        assert_eq!(late.json["rewritten"], rewritten, "{seq}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_for_a_future_version_stores_nothing() {
+    let chat = Chat::fresh();
+    chat.send(Method::PUT, "", json!({})).await.expect(201);
+    for name in ["at_version", "min_version"] {
+        let body = json!({"event": message("Hello"), "call": {"model": "gpt-4o", name: 99}});
+        assert!(chat.try_begin("r", body).await.fails(400, "invalid_request").contains(name));
+        assert_eq!(chat.get("").await["version"], 0);
+    }
+}
+
+#[tokio::test]
+async fn a_person_takes_over_from_the_model_only_with_an_explicit_stop() {
+    let cases = [
+        (json!("stop"), said("assistant", "I am taking over."), "stopped", ""),
+        (json!("reject"), said("assistant", "I am taking over."), "open", "if_replying"),
+        (json!("queue"), said("assistant", "I am taking over."), "open", "if_replying"),
+        (json!("proceed"), said("assistant", "The writer's own output"), "open", ""),
+        (Value::Null, said("assistant", "The writer's own output"), "open", ""),
+        (json!("stop"), asks(), "open", ""),
+    ];
+    for (if_replying, event, status, ignored) in cases {
+        let chat = Chat::fresh();
+        chat.begin("r", json!({"create": {}, "event": message("I want a person.")})).await;
+        let body = json!({"event": event, "if_replying": if_replying});
+        let appended = chat.send(Method::POST, "/events", body).await.expect(201);
+        assert_eq!(appended.header("fastpaca-ignored"), ignored, "{if_replying}");
+        assert_eq!(chat.get("/replies/r").await["status"], status, "{if_replying}");
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod pipes;
 mod queue;
 mod reading;
 mod reports;
+mod rescue;
 mod turns;
 mod writing;
 

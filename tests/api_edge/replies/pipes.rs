@@ -12,7 +12,11 @@ use crate::harness::PATIENCE;
 
 impl Reply {
     pub(super) async fn pipe(&self, from: u64, body: String) -> Response {
-        let path = format!("{}/chunks?writer={}&from={from}", self.path, self.writer);
+        self.pipe_with(&format!("&from={from}"), body.into()).await
+    }
+
+    async fn pipe_with(&self, query: &str, body: Vec<u8>) -> Response {
+        let path = format!("{}/chunks?writer={}{query}", self.path, self.writer);
         let request = self
             .client
             .request(Method::POST, &path)
@@ -81,6 +85,51 @@ async fn a_broken_pipe_leaves_the_reply_open_for_another() {
     reply.pipe(2, String::new()).await.fails(409, "chunk_gap");
     let usage = events(&[json!({"choices": [], "usage": {}})]);
     assert_eq!(reply.pipe(1, usage).await.json["status"], "completed");
+}
+
+#[tokio::test]
+async fn a_pipe_after_a_takeover_replaces_the_unfinished_output() {
+    let gemini =
+        |text: &str| json!({"candidates": [{"content": {"role": "model", "parts": [{"text": text}]}}]});
+    let last = json!({"candidates": [{"finishReason": "STOP"}]});
+    for (format, lost, answer) in [
+        ("text", json!("Yes, "), vec![json!("No, "), json!("never.")]),
+        ("gemini", gemini("Yes, "), vec![gemini("No, "), gemini("never."), last]),
+        ("openai-chat", delta("Yes, ", None), vec![delta("No, ", None), delta("never.", Some("stop"))]),
+    ] {
+        for flag in ["take_over", "restart"] {
+            let first = Reply::fresh(format).await;
+            first.write(0, json!([lost])).await.expect(200);
+            let second = first.next("r", json!({"format": format, flag: true})).await;
+            let outcome = second.pipe_with("", events(&answer).into()).await.expect(200).json;
+            assert_eq!(ended(&outcome), json!({"status": "completed", "seqs": [2], "version": 2}));
+            assert_eq!(second.text(2).await, "No, never.", "{format} after {flag}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_broken_pipe_can_be_repeated_with_the_same_body() {
+    let first = Reply::fresh("text").await;
+    first.write(0, json!(["Lost"])).await.expect(200);
+    let second = first.next("r", json!({"format": "text", "take_over": true})).await;
+    for reply in [Reply::fresh("text").await, second] {
+        let next = reply.get("").await.json["next"].as_u64().unwrap();
+        let pipe = reply.open_pipe("data: \"One \"\n\n").await;
+        let mut written = Events::open(reply.stream(&format!("from={next}"))).await;
+        while written.next().await.unwrap() != "One " {}
+        drop(pipe);
+        reply.pipe_with("", events(&[json!("One "), json!("two")]).into()).await.expect(200);
+        assert_eq!(reply.text(2).await, "One two");
+    }
+}
+
+#[tokio::test]
+async fn a_binary_body_gets_a_readable_error() {
+    let gzip = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xad\x90".to_vec();
+    let outcome = Reply::fresh("anthropic").await.pipe_with("", gzip).await.expect(200).json;
+    assert_eq!(outcome["status"], "failed");
+    assert!(outcome["error"]["message"].as_str().unwrap().contains("decompress it"), "{outcome}");
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use support::process::Node;
 use support::rng::Rng;
 use support::{cycles, small_node, test_dir};
 
-use self::steps::{Family, call, checkpoint_key, crowd, regenerated, result, waiting};
+use self::steps::{Family, call, checkpoint_key, crowd, owed, regenerated, result, waiting};
 use crate::world::{World, fastpaca};
 
 const FAMILIES: u64 = 8;
@@ -42,7 +42,7 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
     let client = world.client.clone();
     let families = (0..FAMILIES * cycles(1))
         .map(async |n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS).await);
-    tokio::join!(join_all(families), crowd(&client), regenerated(&client), waiting(&client));
+    tokio::join!(join_all(families), crowd(&client), regenerated(&client), waiting(&client), owed(&client));
     world.caught_up().await;
     world
         .until("events are trimmed", async || client.metric("fastpaca_trimmed_events_total").await > 0.0)
@@ -57,6 +57,7 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
     check_import(&world, is_compact).await;
 
     rebuild_from_local_snapshots(&mut world).await;
+    assert_eq!(owed_states(&world.client).await, json!(["due", "failed", null, "due"]));
     compare(&entries, &checkpoints(&world.client).await, "images");
     compare(&original, &responses(&world.client, "").await, "images");
 
@@ -78,6 +79,8 @@ async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives(
     let continued = continue_all(&world.client).await;
     for (restored, what) in [(from_backup, "the backup"), (from_archive, "the archive")] {
         let client = Client::of(&restored);
+        // A restore forgets the turns that are past their first model call.
+        assert_eq!(owed_states(&client).await, json!(["due", null, null, null]), "from {what}");
         compare(&original, &responses(&client, "").await, what);
         compare(&continued, &continue_all(&client).await, what);
     }
@@ -160,6 +163,12 @@ async fn check_snapshots(world: &World) {
     compare(&checkpoints(&world.client).await, &checkpoints(&client).await, "snapshots");
 }
 
+/// The states of the conversations that `owed` has made, in the order of their IDs.
+async fn owed_states(client: &Client) -> Value {
+    let listing = client.get_served("/v1/conversations?prefix=owed-").await.expect(200).json;
+    listing["conversations"].as_array().unwrap().iter().map(|row| row["queue"].clone()).collect()
+}
+
 fn compare(expected: &Responses, found: &Responses, what: &str) {
     for (path, response) in expected {
         assert_eq!(found.get(path), Some(response), "{path} from {what}");
@@ -199,7 +208,7 @@ async fn responses(client: &Client, options: &str) -> Responses {
                 response.map(|body| String::from_utf8(body).unwrap()),
             );
         }
-        // Like the outcome of a reply, the state `due` is in no backup.
+        // A backup does not have every state of a queue. See `owed_states`.
         let queued = client.get(&format!("{path}/queue?{options}")).await.json["messages"].to_string();
         responses.insert(format!("{path}/queue"), Ok(queued));
     }

@@ -9,6 +9,7 @@ use futures_util::{StreamExt, stream};
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, Response, message};
+use support::messages::recalling_reply;
 use support::rng::Rng;
 
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +26,8 @@ enum Step {
     TakeOut,
     Rewind,
     Redact,
+    /// A redaction of a message that a reply has recalled.
+    RedactQuote,
     /// Adds, replaces or prunes entries of checkpoints. Large ones take several pages of a backup.
     Checkpoint,
     Fork,
@@ -37,7 +40,7 @@ enum Step {
     SideBySide,
     /// Messages that are queued behind a call. They may stay there.
     Queue,
-    /// A begin that appends, whose reply calls a tool. The turn may be stopped while the tool runs.
+    /// A begin that appends, whose reply calls a tool. The turn may have `attempts`, and may be stopped.
     Turn,
     Switch,
     /// A sync of the first messages, of which one is edited.
@@ -62,6 +65,7 @@ const WEIGHTS: &[(Step, usize)] = &[
     (Step::TakeOut, 5),
     (Step::Rewind, 16),
     (Step::Redact, 5),
+    (Step::RedactQuote, 4),
     (Step::Checkpoint, 10),
     (Step::Fork, 10),
     (Step::Delete, 1),
@@ -91,6 +95,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Summarise { .. } => Some(Step::Summarise),
         Action::Rewind { .. } => Some(Step::Rewind),
         Action::Redact { .. } => Some(Step::Redact),
+        Action::RedactQuote(_) => Some(Step::RedactQuote),
         Action::Pin { .. } | Action::Fork(_) | Action::Fill(_) | Action::Unpin(_) => Some(Step::Fork),
         Action::WriteCheckpoints(_) => Some(Step::Checkpoint),
         Action::Tombstone => Some(Step::Delete),
@@ -98,6 +103,8 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Expire => Some(Step::Expire),
         Action::BeginReply(_) | Action::ChangeReply(_) => Some(Step::Reply),
         Action::StopTurn => Some(Step::Turn),
+        // It takes seconds, so `owed` causes it once.
+        Action::ExpireLease { .. } => None,
         Action::TakeQueued(_) | Action::Withdraw { .. } => Some(Step::Queue),
         Action::Switch(_) => Some(Step::Switch),
         Action::Edit(_) => Some(Step::EditInPlace),
@@ -169,7 +176,7 @@ impl<'a> Family<'a> {
                 (
                     Method::POST,
                     format!("{id}/events"),
-                    json!({"events": self.events(6), "idempotency_key": key}),
+                    json!({"events": self.events(6), "idempotency_key": key, "due": self.rng.below(4) == 0}),
                 )
             }
             Step::Write => {
@@ -217,6 +224,14 @@ impl<'a> Family<'a> {
                 (Method::POST, format!("{id}/rewind"), json!({"to_seq": to_seq, "idempotency_key": key}))
             }
             Step::Redact => (Method::DELETE, format!("{id}/events/{}", self.seq(last_seq)), Value::Null),
+            Step::RedactQuote => {
+                let seq = self.seq(last_seq);
+                let recalled =
+                    send(client, Method::GET, &format!("{id}/recall?seq={seq}"), Value::Null).await;
+                let reply = json!({"event": recalling_reply(&recalled.json["text"])});
+                send(client, Method::POST, &format!("{id}/events"), reply).await;
+                (Method::DELETE, format!("{id}/events/{seq}"), Value::Null)
+            }
             Step::Checkpoint => {
                 let path = format!("{id}/checkpoints");
                 let cursor = send(client, Method::GET, &path, Value::Null).await.json["cursor"].take();
@@ -306,7 +321,7 @@ impl<'a> Family<'a> {
                 let seen =
                     described.json["version"].as_u64().unwrap().saturating_sub(self.rng.below(2) as u64);
                 let begin = json!({"format": "text", "events": self.events(2), "rewind_to": rewind_to,
-                                   "if_transcript": seen});
+                                   "if_transcript": seen, "attempts": self.rng.pick(&[None, Some(2)])});
                 let begun = send(client, Method::PUT, &path, begin).await.json;
                 let end = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap_or("0"));
                 send(client, Method::POST, &end, json!({"events": [call(0)]})).await;
@@ -492,6 +507,25 @@ pub(super) async fn waiting(client: &Client) {
         let body = json!({"events": [message(text), message("and more")], "if_replying": "queue"});
         send(client, Method::POST, "waiting/events", body).await.expect(202);
     }
+}
+
+/// A conversation `owed-STAGE` in each stage of a turn that has opted in.
+pub(super) async fn owed(client: &Client) {
+    let asks = json!({"event": message("Hello"), "create": {}, "due": true});
+    send(client, Method::POST, "owed-due/events", asks).await.expect(201);
+    let calls = json!({"events": [call(0)]});
+    for (stage, tool_seconds, end) in
+        [("leased", 3_600, &calls), ("lost", 5, &calls), ("failed", 5, &json!({"failed": true}))]
+    {
+        let path = format!("owed-{stage}/replies/r");
+        let begin = json!({"format": "text", "create": {}, "event": message("Hello"), "attempts": 2,
+                           "tool_seconds": tool_seconds});
+        let begun = send(client, Method::PUT, &path, begin).await.expect(201).json;
+        let path = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap());
+        send(client, Method::POST, &path, end.clone()).await.expect(200);
+    }
+    let queue = async || send(client, Method::GET, "owed-lost/queue", Value::Null).await.json;
+    support::until("the lease expires", async || queue().await["losses"] == 1).await;
 }
 
 /// A conversation with more separate rewound ranges than it may have summaries.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use support::client::{Client, message, text_of};
-use support::messages::recall_round;
+use support::messages::{recall_round, recalling_reply};
 use support::process::Process;
 use support::{small_node, test_dir};
 
@@ -75,6 +75,10 @@ async fn a_restore_repeats_what_a_redaction_did_to_summaries_and_recall_results(
         .post(&format!("{chat}/events"), &json!({"events": recall_round(&recalled["text"])}))
         .await
         .expect(201);
+    client
+        .post(&format!("{chat}/events"), &json!({"event": recalling_reply(&recalled["text"])}))
+        .await
+        .expect(201);
     client.post(&format!("{chat}/compact"), &json!({"summary": "Her passport"})).await.expect(200);
     let [backup, erasures] = ["backup", "erasures"].map(|name| dirs[0].path().join(name));
     succeeds(&mut back_up(&old, &backup));
@@ -86,6 +90,31 @@ async fn a_restore_repeats_what_a_redaction_did_to_summaries_and_recall_results(
         let read = restored.get(&path).await.expect(200).json;
         assert!(!read.to_string().contains("passport"), "{read}");
         assert_eq!(read, client.get(&path).await.json);
+    }
+}
+
+/// The quote is stored after the first redaction, and the backup is taken before the second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_removes_a_quote_that_a_repeated_redaction_has_reached() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let [client, restored] = [&old, &new].map(Client::of);
+    let events = "/v1/conversations/anna/events";
+    client.create("anna").await;
+    client.append("anna", "my passport").await.expect(201);
+    let recalled = client.get("/v1/conversations/anna/recall?seq=1").await.expect(200).json;
+    erase(&client, "anna/events/1").await;
+    client.post(events, &json!({"event": recalling_reply(&recalled["text"])})).await.expect(201);
+    let [backup, erasures] = ["backup", "erasures"].map(|name| dirs[0].path().join(name));
+    succeeds(&mut back_up(&old, &backup));
+    erase(&client, "anna/events/1").await;
+    fs::write(&erasures, succeeds(&mut asking(&old, &["erasures", "--since", "2026-01-01"]))).unwrap();
+
+    for _ in 0..2 {
+        succeeds(restore(&new, &backup).arg("--erasures").arg(&erasures));
+        let read = restored.get(events).await.expect(200);
+        assert!(!read.text.contains("passport") && read.text.contains("Sunny"), "{}", read.text);
+        assert_eq!(read.json, client.get(events).await.json);
     }
 }
 

@@ -298,6 +298,46 @@ async fn an_import_does_not_write_into_the_conversations_of_others() {
 }
 
 #[tokio::test]
+async fn the_chats_of_several_owners_are_not_given_to_one_user() {
+    let desk = Desk::new();
+    let message = json!({"uuid": "m", "sender": "human", "text": "Hi"});
+    let claude = |owner| json!({"uuid": owner, "account": {"uuid": owner}, "chat_messages": [message]});
+    let web_ui = |owner| {
+        let mut chat = open_webui(owner, 1, "a3", &TRIP);
+        chat["user_id"] = json!(owner);
+        chat
+    };
+    let own = |owner| json!({"conversation": {"id": owner, "metadata": {"user": owner}}});
+    for (one, other, [id, other_id], key) in [
+        (claude("a"), claude("b"), ["a", "b"], "imported_user"),
+        (web_ui("c"), web_ui("d"), ["c", "d"], "imported_user"),
+        (own("e"), own("f"), ["e", "f"], "user"),
+    ] {
+        let both = format!("{one}\n{other}\n");
+        let output = desk.attempt(&both, &["--user", "7"]);
+        assert!(
+            output.status.code() == Some(1) && text(&output.stderr).contains("several owners"),
+            "{output:?}"
+        );
+        desk.client.get(&format!("/v1/conversations/{id}")).await.expect(404);
+        desk.import(&both);
+        assert_eq!(desk.metadata(other_id).await[key], other_id);
+        assert!(desk.attempt(format!("{one}\n{one}\n"), &["--user", "7", "--prefix", "7-"]).status.success());
+    }
+}
+
+#[test]
+fn the_error_for_a_manifest_says_what_to_download_without_its_links() {
+    let manifest =
+        json!({"data_files": [{"export_url": "https://claude.example/once", "filename": "a.zip"}]});
+    let desk = Desk::new();
+    for file in [format!("{manifest}"), format!("{manifest:#}")] {
+        let said = desk.rejects(file);
+        assert!(said.contains("download its conversations") && !said.contains("claude.example"), "{said}");
+    }
+}
+
+#[tokio::test]
 async fn an_import_without_a_user_keeps_the_owner() {
     let desk = Desk::new();
     let message = json!({"id": "q", "role": "user", "content": "Hi"});

@@ -35,9 +35,12 @@ pub(crate) struct Conversation {
     /// In listings: whether a reply is open.
     #[schema(nullable = false)]
     replying: Option<bool>,
-    /// In listings: what the queued messages wait for. Absent if nothing is queued or due.
+    /// In listings: what the queued messages wait for. Absent if nothing is queued, due or failed.
     #[schema(nullable = false)]
     queue: Option<QueueState>,
+    /// In listings: how many workers the turn has lost. Absent if none.
+    #[schema(nullable = false)]
+    losses: Option<u32>,
     /// In listings: the operator's retention period, if the conversation has one.
     #[schema(nullable = false)]
     retention: Option<Retention>,
@@ -154,6 +157,7 @@ pub(crate) struct Settings {
     /// Selects the messages of the window. The default is `last_n`, with a limit of 400 messages.
     policy: Option<Policy>,
     /// Your own data about the conversation, such as its user and title. At most 64 KiB. Empty by default.
+    /// A `PUT` that would drop a key needs `if_version` or `If-Match`.
     metadata: Option<Map<String, Value>>,
     /// The original creation time of an imported conversation. Ignored unless it is earlier than the stored
     /// time. The default is now.

@@ -1,14 +1,12 @@
 //! Messages, and the requests that write, read and rewind them.
+//!
+//! In responses, an object with arbitrary fields has no named schema. A generated client for Ruby could not
+//! read a list of such objects.
 
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use super::{Hit, IfReplying, IfReplyingOrQueue, Settings};
-
-/// A part of a message: its `type`, and the fields of that type.
-#[derive(ToSchema)]
-#[schema(example = json!({"type": "text", "text": "Hello"}))]
-pub(crate) struct Part(Map<String, Value>);
 
 /// A message as your SDK has it: a `role` with `parts` or `content`, or an item of OpenAI Responses. All
 /// fields are kept. `created_at` may say when it was written, in RFC 3339 or in seconds since 1970.
@@ -63,6 +61,8 @@ pub(crate) struct AppendEvents {
     /// For copying a log: appends every message without deduplication, and records its ID even
     /// without `format`. False by default.
     keep_ids: Option<bool>,
+    /// Makes a reply due, so that workers find the conversation with `queue=due`. False by default.
+    due: Option<bool>,
     /// What to do if a reply is open. The default is `reject`.
     if_replying: Option<IfReplyingOrQueue>,
 }
@@ -154,9 +154,13 @@ pub(crate) struct Message {
     /// Who wrote the message, such as `user` or `assistant`. Absent if you read with `format`.
     #[schema(nullable = false)]
     role: Option<String>,
-    /// The message's content. Absent if you read with `format`.
+    /// The message's content: each part has a `type`, and the fields of that type. Absent if you read with
+    /// `format`.
     #[schema(nullable = false)]
-    parts: Option<Vec<Part>>,
+    parts: Option<Vec<Map<String, Value>>>,
+    /// With `format`: the message as it was sent, which is an object. Otherwise the message's own field of
+    /// this name, if it has one.
+    message: Option<Value>,
     /// The message's metadata. If you read with `format`, it is present only if it has keys that `message`
     /// does not show.
     #[schema(nullable = false)]
@@ -235,7 +239,8 @@ pub(crate) struct Compact {
     /// The first seq to replace. By default, the first one of the log.
     #[schema(minimum = 1)]
     from_seq: Option<u64>,
-    /// The last seq to replace. By default, the last one of the log.
+    /// The last seq to replace. By default, the last one of the log, but a summary ends before unanswered
+    /// user messages.
     #[schema(minimum = 1)]
     to_seq: Option<u64>,
     /// The text of the summary: a short form of `replacement` with one system message.

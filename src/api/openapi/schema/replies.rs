@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::{Format, ModelCall, NewMessage, Part, Settings};
+use super::{Format, ModelCall, NewMessage, Settings};
 
 #[derive(ToSchema)]
 pub(crate) struct BeginReply {
@@ -17,6 +17,14 @@ pub(crate) struct BeginReply {
     /// How long the writer may be silent before the reply is abandoned, 30 by default.
     #[schema(minimum = 5, maximum = 600)]
     idle_seconds: Option<u32>,
+    /// Makes a reply due again if this worker is lost, until the turn has lost this many. Repeat it in every
+    /// begin of the turn. By default, a turn ends with its worker.
+    #[schema(minimum = 1, maximum = 20)]
+    attempts: Option<u32>,
+    /// With `attempts`: if this reply ends with tool calls, the worker counts as lost unless it begins the
+    /// next reply within this time. By default, the turn waits without a limit.
+    #[schema(minimum = 5, maximum = 3600)]
+    tool_seconds: Option<u32>,
     /// For `ai-sdk`: the seq of the message that this reply continues and replaces.
     continues: Option<u64>,
     /// Takes over an open reply: returns a new `writer`, and rejects further writes of the old one. False by
@@ -68,14 +76,15 @@ pub(crate) enum IfReplyingOrQueue {
     Queue,
 }
 
-/// What queued messages wait for: the end of a reply, or tool results. `due` means that they wait only for
-/// your application to begin a reply.
+/// What queued messages wait for: the end of a reply, or tool results. `due` means that your application must
+/// begin a reply. `failed` means that a turn with `attempts` has ended without an answer.
 #[derive(ToSchema)]
 #[schema(rename_all = "snake_case")]
 pub(crate) enum QueueState {
     AwaitsReply,
     AwaitsResults,
     Due,
+    Failed,
 }
 
 #[derive(ToSchema)]
@@ -84,6 +93,9 @@ pub(crate) struct Queue {
     version: u64,
     #[schema(nullable = false)]
     queue: Option<QueueState>,
+    /// How many workers the turn has lost. Absent unless a turn with `due` or `attempts` is unfinished.
+    #[schema(nullable = false)]
+    losses: Option<u32>,
     messages: Vec<QueuedMessage>,
 }
 
@@ -97,7 +109,10 @@ pub(crate) struct QueuedMessage {
     role: Option<String>,
     /// The message's content. Absent if you read with `format`.
     #[schema(nullable = false)]
-    parts: Option<Vec<Part>>,
+    parts: Option<Vec<Map<String, Value>>>,
+    /// With `format`: the message as it was sent, which is an object. Otherwise the message's own field of
+    /// this name, if it has one.
+    message: Option<Value>,
     #[schema(nullable = false)]
     metadata: Option<Map<String, Value>>,
     /// When the server stored the message.

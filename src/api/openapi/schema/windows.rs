@@ -3,7 +3,6 @@
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::Part;
 use crate::api::error::body::Range;
 
 /// Describes a model call apart from its messages, so that the window fits beside the rest. The server counts
@@ -193,7 +192,7 @@ pub(crate) struct WindowMessage {
     #[schema(nullable = false)]
     to_seq: Option<u64>,
     role: String,
-    parts: Vec<Part>,
+    parts: Vec<Map<String, Value>>,
     metadata: Map<String, Value>,
     /// The number of tokens in the message.
     #[schema(maximum = 4_294_967_295_u64)]

@@ -7,7 +7,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{ALONE, EXACT_MAX, Expected, KEY_BYTES_MAX, digest, flag, optional, parse_fields, positive};
+use super::fields::{EXACT_MAX, KEY_BYTES_MAX, digest, flag, optional, parse_fields, positive};
+use super::{ALONE, Expected};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
 use crate::conversation::Idempotency;

@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{BATCH_MAX, Expected, Extras, IN_LIST, flag, optional, parse_fields};
+use super::fields::{flag, optional, parse_fields};
+use super::{BATCH_MAX, Expected, Extras, IN_LIST};
 use crate::api::error::ApiError;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::shape::{List, Object, must_be, string};

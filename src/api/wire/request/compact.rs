@@ -1,12 +1,11 @@
 //! The body of `POST .../compact`.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::{
-    Expected, IN_LIST, Location, Message, Messages, flag, named_estimator, named_format, optional,
-    optional_number, parse_fields, read, read_list, too_large,
-};
+use super::fields::{flag, named_estimator, named_format, optional, optional_number, parse_fields};
+use super::{Expected, IN_LIST, Location, Message, Messages, read, read_list, too_large};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string};
 use crate::conversation::{CompactRange, Harm};
@@ -56,6 +55,11 @@ impl<'a> Compact<'a> {
             estimator: Option<&'a RawValue>,
             force: Option<&'a RawValue>,
             whole_rounds: Option<&'a RawValue>,
+            // A client may send its whole plan back.
+            #[serde(rename = "max_tokens")]
+            _max_tokens: Option<IgnoredAny>,
+            #[serde(rename = "transcript")]
+            _transcript: Option<IgnoredAny>,
         }
         let (fields, _): (Fields<'a>, _) = parse_fields(bytes, IN_LIST)?;
         let system = |raw: &'a RawValue| match &*string(raw)? {

@@ -3,9 +3,8 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{
-    ALONE, Expected, Message, digest, if_replying, key_digest, named_estimator, named_format, parse_fields,
-};
+use super::fields::{digest, key_digest, named_estimator, named_format, parse_fields};
+use super::{ALONE, Expected, Message, if_replying};
 use crate::api::error::ApiError;
 use crate::conversation::{Idempotency, IfReplying};
 use crate::formats::Format;

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{digest, optional, optional_number};
+use super::fields::{KEY_BYTES_MAX, digest, optional, optional_number};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Object, must_be, string};
 use crate::conversation::{ConversationId, Fingerprint, Idempotency};
@@ -78,6 +78,6 @@ impl SharedVersion {
     pub(crate) fn idempotency(&self) -> Idempotency {
         let request = format!("{} {} {}", self.at_version, self.view.name(), self.id);
         // This key is longer than any client's key, so that they cannot collide.
-        Idempotency { key: digest(&[0; super::KEY_BYTES_MAX + 1]), body: digest(request.as_bytes()) }
+        Idempotency { key: digest(&[0; KEY_BYTES_MAX + 1]), body: digest(request.as_bytes()) }
     }
 }

@@ -13,6 +13,7 @@ mod call;
 mod checkpoints;
 mod compact;
 mod edit;
+mod fields;
 mod fork;
 mod replies;
 mod sync;
@@ -24,37 +25,37 @@ use std::fmt;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde::{Deserialize, Deserializer};
-use serde_json::Value;
+use serde::Deserialize;
 use serde_json::value::RawValue;
-use sha2::{Digest, Sha256};
 
 pub(crate) use self::call::{CallStage, ModelCall, OverflowReport, RecoveryReport, References};
 pub(crate) use self::checkpoints::checkpoints;
 pub(crate) use self::compact::{Compact, CompactOptions};
 pub(crate) use self::edit::Edit;
+use self::fields::{
+    EXACT_MAX, EXPIRY_SECONDS_MAX, SIGNED, any_date_ms, bounded_metadata, checked, digest, even_null, expiry,
+    flag, is_set, key_digest, named_estimator, named_format, object, optional, optional_number, parse_fields,
+    policy_in_snake_case, positive, ratio, rewind_to, syntax,
+};
 use self::fork::ForkFields;
 pub(crate) use self::fork::{ForkOf, SharedVersion};
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, QUEUE, chunk_too_large, chunks};
 use self::replies::{if_replying, if_replying_or_queue};
 pub(crate) use self::sync::{Batch, SyncRequest, batches, check_history};
 pub(crate) use self::tree::{Switch, relation};
-use super::names::{beginning, in_snake_case, is_harmless};
-use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
+use super::names::{self, beginning, is_harmless};
+use super::shape::{Items, List, Object, is_object, must_be};
 use crate::api::error::{ApiError, BODY_SETTING};
-use crate::api::wire::time;
 use crate::conversation::{
-    EventId, Guard, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES, NewExpiry,
-    Policy, Put, RetentionKeys, RetentionPeriod, valid_trigger_ratio,
+    EventId, Guard, Idempotency, IfReplying, MAX_PARTS, Policy, Put, RetentionKeys, RetentionPeriod,
 };
 use crate::formats::Format;
 pub(crate) use crate::formats::intake::Message;
 use crate::formats::intake::{Rejected, digest_of};
-use crate::formats::json::check::{KEPT_DEPTH_MAX, check_json};
-use crate::formats::json::integer;
+use crate::formats::json::check::KEPT_DEPTH_MAX;
+use crate::formats::json::{get_field, integer};
 use crate::formats::stored::date::date;
 use crate::tokens::Estimator;
-use crate::tokens::EstimatorSpec;
 
 /// Maximum number of events of one batch, and of messages of one replacement.
 pub(crate) const BATCH_MAX: usize = 1_000;
@@ -65,17 +66,6 @@ const BATCH_PARTS_MAX: usize = 64 * MAX_PARTS;
 /// list.
 const ALONE: usize = 1;
 const IN_LIST: usize = 2;
-/// Longest idempotency key in bytes.
-const KEY_BYTES_MAX: usize = 128;
-
-/// Describes a valid seq to rewind to, for error messages.
-const SIGNED: &str = "a whole number, which may be negative";
-
-/// The longest time after its last write at which a conversation may end: a hundred years.
-const EXPIRY_SECONDS_MAX: u64 = 100 * 365 * 24 * 3_600;
-
-/// Largest whole number that every JSON reader keeps exact (2^53 - 1).
-const EXACT_MAX: u64 = (1 << 53) - 1;
 
 /// `POST .../events`.
 pub(crate) struct Append<'a> {
@@ -108,9 +98,10 @@ pub(crate) struct Extras {
     pub metadata: Option<Bytes>,
     /// Deletes the conversation after everything else, so that it can only be read.
     pub close: bool,
-    /// See [`Write`](crate::conversation::Write) for these two.
+    /// See [`Write`](crate::conversation::Write) for these three.
     pub rewind_to: Option<i64>,
     pub keep_ids: bool,
+    pub due: bool,
 }
 
 impl<'a> Append<'a> {
@@ -133,6 +124,7 @@ impl<'a> Append<'a> {
             rewind_to: Option<&'a RawValue>,
             replace: Option<&'a RawValue>,
             keep_ids: Option<&'a RawValue>,
+            due: Option<&'a RawValue>,
         }
         let (fields, depth): (Fields<'a>, _) = parse_fields(bytes, IN_LIST)?;
         let format = named_format(fields.format)?;
@@ -154,6 +146,7 @@ impl<'a> Append<'a> {
         let extras = Extras {
             rewind_to: rewind_to(fields.rewind_to)?,
             keep_ids: flag(fields.keep_ids, "keep_ids")?,
+            due: flag(fields.due, "due")?,
             ..Extras::read(fields.create, fields.metadata, fields.close)?
         };
         if flag(fields.replace, "replace")? {
@@ -186,6 +179,10 @@ impl Extras {
         if create.as_ref().is_some_and(|settings| settings.fork_of.is_some()) {
             return Err(ApiError::InvalidRequest("create must not have fork_of: only PUT can fork".into()));
         }
+        if create.as_ref().is_some_and(|settings| settings.expected != Expected::default()) {
+            let message = "create must not have if_version or if_transcript: put them beside it";
+            return Err(ApiError::InvalidRequest(message.into()));
+        }
         let metadata = optional(metadata, "metadata", "an object", object)?;
         let metadata = metadata.map(|json| {
             checked(json.as_bytes(), 0)?;
@@ -203,6 +200,9 @@ impl Extras {
             // Stored digests cover this text, so it must not change.
             let rewinds = format!("rewind_to {:?} replace false", self.rewind_to);
             messages = digest(&[&messages[..], rewinds.as_bytes()].concat());
+        }
+        if self.due {
+            messages = digest(&[&messages[..], b"due"].concat());
         }
         if self.metadata.is_none() && !self.close {
             return messages;
@@ -335,11 +335,26 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Expected), ApiError
     }
     let wrapped =
         serde_json::from_str::<Wrapped>(raw.get()).ok().filter(|wrapped| is_object(wrapped.metadata));
+    if wrapped.is_none() {
+        check_bare_patch(raw.get())?;
+    }
     let wrapped = wrapped.unwrap_or(Wrapped { metadata: raw, if_version: None, if_transcript: None });
     Ok((
         bounded_metadata(wrapped.metadata.get())?,
         Expected::read(wrapped.if_version, wrapped.if_transcript)?,
     ))
+}
+
+/// Rejects a patch that would store a narrowing name which was meant for the server. Keys such as `since` or
+/// `owned_by` are ordinary metadata, unless they stand beside an object called `metadata`.
+fn check_bare_patch(patch: &str) -> Result<(), ApiError> {
+    let is_wrapped = get_field(patch, "metadata").is_some_and(|metadata| metadata.starts_with('{'));
+    let is_metadata = |name: &str| !is_wrapped && !name.starts_with("if_");
+    let Some(name) = names::in_body(patch.as_bytes(), is_metadata) else { return Ok(()) };
+    Err(ApiError::InvalidRequest(format!(
+        "{name} would be stored as a key. Send {{\"metadata\": {{...}}}}, with nothing but if_version or \
+         if_transcript beside it"
+    )))
 }
 
 /// The versions that a write expects.
@@ -465,22 +480,6 @@ pub(crate) fn event_ids(
     messages.iter().enumerate().map(unique).collect()
 }
 
-/// `format`: the format in which the client says that it sends messages.
-fn named_format(raw: Option<&RawValue>) -> Result<Option<Format>, ApiError> {
-    let Some(raw) = raw else { return Ok(None) };
-    let format = string(raw).and_then(|name| Format::parse(&name));
-    format.map(Some).ok_or_else(|| {
-        let names = Format::ALL.map(Format::name).join(", ");
-        must_be("format", &format!("one of {names}"))
-    })
-}
-
-fn named_estimator(raw: Option<&RawValue>) -> Result<Option<Estimator>, ApiError> {
-    let Some(raw) = raw else { return Ok(None) };
-    let estimator = string(raw).and_then(|name| Estimator::parse(&name).ok());
-    estimator.map(Some).ok_or_else(|| must_be("estimator", &EstimatorSpec::accepted()))
-}
-
 /// Where a message is in the body, for errors.
 #[derive(Clone, Copy)]
 enum Location {
@@ -494,69 +493,6 @@ impl fmt::Display for Location {
             Location::One(field) => f.write_str(field),
             Location::Item(field, index) => write!(f, "{field}[{index}]"),
         }
-    }
-}
-
-/// Reads the fields of a body that must be an object. Also returns how deep it is nested.
-fn parse_fields<'a, T: Deserialize<'a>>(bytes: &'a [u8], wraps: usize) -> Result<(T, usize), ApiError> {
-    let (text, depth) = checked(bytes, wraps)?;
-    let object: Object<T> = serde_json::from_str(text).map_err(syntax)?;
-    Ok((object.expect("The body")?, depth))
-}
-
-fn checked(bytes: &[u8], wraps: usize) -> Result<(&str, usize), ApiError> {
-    check_json(bytes, wraps).map_err(|fault| ApiError::InvalidJson(fault.to_string()))
-}
-
-/// The error for text that is not JSON, or JSON with a field twice.
-fn syntax(error: serde_json::Error) -> ApiError {
-    if error.is_data() {
-        ApiError::InvalidRequest(format!("The body is not accepted: {error}"))
-    } else {
-        ApiError::InvalidJson(format!("The body is not valid JSON: {error}"))
-    }
-}
-
-/// Reads a field that may be absent, but must not have a wrong type.
-fn optional<'a, T>(
-    raw: Option<&'a RawValue>,
-    field: &str,
-    expected: &str,
-    read: impl Fn(&'a RawValue) -> Option<T>,
-) -> Result<Option<T>, ApiError> {
-    raw.map(|raw| read(raw).ok_or_else(|| must_be(field, expected))).transpose()
-}
-
-fn rewind_to(raw: Option<&RawValue>) -> Result<Option<i64>, ApiError> {
-    optional(raw, "rewind_to", SIGNED, |raw| integer(raw.get()))
-}
-
-/// Reads a whole number that may be absent.
-fn optional_number(raw: Option<&RawValue>, field: &str) -> Result<Option<u64>, ApiError> {
-    optional(raw, field, "a whole number", whole_number)
-}
-
-/// Deserialises a field so that `null` can be distinguished from an absent field.
-fn even_null<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(field).map(Some)
-}
-
-/// When a conversation is to end: some time after its last write, or at a date.
-fn expiry(seconds: Option<&RawValue>, at: Option<&RawValue>) -> Result<Option<NewExpiry>, ApiError> {
-    let is_value = |raw: &&RawValue| raw.get() != "null";
-    let in_bounds = |raw: &RawValue| positive(raw).filter(|seconds| *seconds <= EXPIRY_SECONDS_MAX);
-    let expected = format!("a whole number from 1 to {EXPIRY_SECONDS_MAX}, or null");
-    let after = optional(seconds.filter(is_value), "expires_in_seconds", &expected, in_bounds)?;
-    let due = optional(at.filter(is_value), "expires_at", "a date in RFC 3339, or null", date_ms)?;
-    match (after, due) {
-        (Some(_), Some(_)) => {
-            let text = "expires_in_seconds and expires_at must not both be set";
-            Err(ApiError::InvalidRequest(text.into()))
-        }
-        (Some(seconds), None) => Ok(Some(NewExpiry::After { after_ms: seconds * 1_000 })),
-        (None, Some(0)) => Err(must_be("expires_at", "after the Unix epoch, or null for never")),
-        (None, Some(due_ms)) => Ok(Some(NewExpiry::At { due_ms })),
-        (None, None) => Ok(seconds.or(at).map(|_| NewExpiry::Never)),
     }
 }
 
@@ -586,86 +522,6 @@ pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Expecte
         grace_ms: in_ms(fields.grace_seconds, "grace_seconds")?,
     };
     Ok((period, Expected::read(fields.if_version, fields.if_transcript)?))
-}
-
-fn positive(raw: &RawValue) -> Option<u64> {
-    whole_number(raw).filter(|number| *number > 0)
-}
-
-fn ratio(raw: &RawValue) -> Option<f64> {
-    serde_json::from_str(raw.get()).ok().filter(|ratio| valid_trigger_ratio(*ratio))
-}
-
-/// False for the year 1, whose first moment is in the year 0 west of Greenwich.
-fn is_set(time: &&RawValue) -> bool {
-    const YEAR_2_SECOND: i64 = -62_104_060_800;
-    date(time.get()).is_none_or(|time| time.as_second() >= YEAR_2_SECOND)
-}
-
-fn date_ms(raw: &RawValue) -> Option<u64> {
-    time::parse(&string(raw)?)
-}
-
-fn any_date_ms(raw: &RawValue) -> Option<u64> {
-    date_ms(raw).or_else(|| Some(date(raw.get())?.as_millisecond().max(0).unsigned_abs()))
-}
-
-/// Renames a policy's camelCase fields, and expands a bare strategy name to an object. This happens here,
-/// because a policy is stored as received, and every node must interpret it alike.
-fn policy_in_snake_case(json: &str) -> Bytes {
-    if json.starts_with('"') {
-        return format!(r#"{{"strategy":{json}}}"#).into();
-    }
-    let names = [
-        "max_tokens",
-        "skip_kinds",
-        "cut_to",
-        "trigger_ratio",
-        "oversized_results",
-        "pin_task",
-        "cache_breakpoints",
-    ];
-    let corrected = || {
-        let mut policy: Value = serde_json::from_str(json).ok()?;
-        let in_config = policy.get_mut("config").is_some_and(|config| in_snake_case(config, &names));
-        (in_snake_case(&mut policy, &names) || in_config).then(|| policy.to_string())
-    };
-    let corrected = if json.len() <= MAX_POLICY_BYTES { corrected() } else { None };
-    corrected.unwrap_or_else(|| json.to_owned()).into()
-}
-
-/// Reads `idempotency_key`, which may be absent.
-fn key_digest(raw: Option<&RawValue>) -> Result<Option<[u8; 16]>, ApiError> {
-    let read = |raw: &RawValue| {
-        string(raw).filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len())).map(|key| digest(key.as_bytes()))
-    };
-    optional(raw, "idempotency_key", "a string of 1 to 128 bytes", read)
-}
-
-/// Reads a boolean that is false if it is absent.
-fn flag(raw: Option<&RawValue>, field: &str) -> Result<bool, ApiError> {
-    Ok(optional(raw, field, "true or false", |raw| raw.get().parse().ok())?.unwrap_or(false))
-}
-
-fn object(raw: &RawValue) -> Option<&str> {
-    is_object(raw).then_some(raw.get())
-}
-
-fn bounded_metadata(json: &str) -> Result<Bytes, ApiError> {
-    if json.len() > MAX_METADATA_BYTES {
-        return Err(ApiError::TooLarge {
-            what: "metadata".into(),
-            limit_bytes: MAX_METADATA_BYTES,
-            setting: None,
-        });
-    }
-    Ok(Bytes::copy_from_slice(json.as_bytes()))
-}
-
-fn digest(text: &[u8]) -> [u8; 16] {
-    let mut digest = [0; 16];
-    digest.copy_from_slice(&Sha256::digest(text)[..16]);
-    digest
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{
-    Expected, Extras, IN_LIST, Location, Message, Messages, bounded_metadata, checked, event_ids, flag,
-    key_digest, named_estimator, named_format, object, optional, optional_number, parse_fields, read,
-    read_list, rewind_to, too_large,
+use super::fields::{
+    bounded_metadata, checked, flag, key_digest, named_estimator, named_format, object, optional,
+    optional_number, parse_fields, rewind_to,
 };
+use super::{Expected, Extras, IN_LIST, Location, Message, Messages, event_ids, read, read_list, too_large};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
-use crate::conversation::{EventId, Idempotency, IfReplying, Write};
+use crate::conversation::{EventId, Idempotency, IfReplying, Rescue, Write};
 use crate::formats::Format;
 use crate::formats::intake::digest_of;
 use crate::formats::receipt::in_chunk;
@@ -22,6 +22,8 @@ use crate::tokens::Estimator;
 
 const IDLE_SECONDS: RangeInclusive<u32> = 5..=600;
 const IDLE_SECONDS_DEFAULT: u32 = 30;
+const ATTEMPTS: RangeInclusive<u32> = 1..=20;
+const TOOL_SECONDS: RangeInclusive<u32> = 5..=3_600;
 /// Maximum number of chunks of one request. However small a chunk is, it costs some tens of bytes of memory.
 const CHUNKS_MAX: usize = 100_000;
 
@@ -38,6 +40,7 @@ pub(crate) struct Begin {
     pub estimator: Option<String>,
     pub metadata: Option<Bytes>,
     pub idle_seconds: u32,
+    pub rescue: Option<Rescue>,
     pub continues: Option<u64>,
     pub take_over: bool,
     /// The new writer begins a new attempt. Implies `take_over`.
@@ -60,6 +63,8 @@ impl Begin {
             estimator: Option<&'a RawValue>,
             metadata: Option<&'a RawValue>,
             idle_seconds: Option<&'a RawValue>,
+            attempts: Option<&'a RawValue>,
+            tool_seconds: Option<&'a RawValue>,
             continues: Option<&'a RawValue>,
             take_over: Option<&'a RawValue>,
             restart: Option<&'a RawValue>,
@@ -83,9 +88,12 @@ impl Begin {
             return Err(ApiError::InvalidRequest("continues requires the format ai-sdk".into()));
         }
         named_estimator(fields.estimator)?;
-        let idle = |raw| whole_number(raw)?.try_into().ok().filter(|seconds| IDLE_SECONDS.contains(seconds));
-        let idle_seconds =
-            optional(fields.idle_seconds, "idle_seconds", "a whole number from 5 to 600", idle)?;
+        let idle_seconds = within(fields.idle_seconds, "idle_seconds", IDLE_SECONDS)?;
+        let attempts = within(fields.attempts, "attempts", ATTEMPTS)?;
+        let tool_seconds = within(fields.tool_seconds, "tool_seconds", TOOL_SECONDS)?;
+        if tool_seconds.is_some() && attempts.is_none() {
+            return Err(ApiError::InvalidRequest("tool_seconds requires attempts".into()));
+        }
         let metadata = optional(fields.metadata, "metadata", "an object", object)?;
         // The metadata will lie one level deep in a message.
         metadata.map(|json| checked(format!("[{json}]").as_bytes(), 0).map(drop)).transpose()?;
@@ -125,6 +133,7 @@ impl Begin {
             estimator: fields.estimator.and_then(string).map(String::from),
             metadata: metadata.map(bounded_metadata).transpose()?,
             idle_seconds: idle_seconds.unwrap_or(IDLE_SECONDS_DEFAULT),
+            rescue: attempts.map(|attempts| Rescue { attempts, tool_seconds }),
             continues,
             take_over: flag(fields.take_over, "take_over")? || restart,
             restart,
@@ -135,6 +144,16 @@ impl Begin {
         };
         Ok((begin, messages))
     }
+}
+
+/// Reads an optional whole number that must lie in a range.
+fn within(raw: Option<&RawValue>, field: &str, range: RangeInclusive<u32>) -> Result<Option<u32>, ApiError> {
+    let read = |raw| {
+        let number = whole_number(raw).and_then(|number| number.try_into().ok());
+        let expected = || format!("a whole number from {} to {}", range.start(), range.end());
+        number.filter(|number| range.contains(number)).ok_or_else(|| must_be(field, &expected()))
+    };
+    raw.map(read).transpose()
 }
 
 /// `POST .../replies/{reply}/chunks`. The chunks share the body's memory.

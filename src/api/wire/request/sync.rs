@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::fields::{digest, flag, key_digest, named_estimator, named_format, optional_number, parse_fields};
 use super::{
-    BATCH_MAX, BATCH_PARTS_MAX, Expected, Extras, IN_LIST, Location, Message, digest, flag, if_replying,
-    key_digest, named_estimator, named_format, optional_number, parse_fields, too_large,
+    BATCH_MAX, BATCH_PARTS_MAX, Expected, Extras, IN_LIST, Location, Message, if_replying, too_large,
 };
 use crate::api::error::ApiError;
 use crate::api::wire::file_links::LinkedFile;

@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::conversation::CompactRange;
-use crate::conversation::{PartKind, ToolRef};
+use crate::conversation::{NewExpiry, PartKind, ToolRef};
 
 const LIMIT: usize = 1 << 20;
 

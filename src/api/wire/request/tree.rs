@@ -3,7 +3,8 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{ALONE, Expected, flag, if_replying, optional_number, parse_fields};
+use super::fields::{flag, optional_number, parse_fields};
+use super::{ALONE, Expected, if_replying};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string};
 use crate::conversation::{IfReplying, Relation, RelationKind};

@@ -14,6 +14,7 @@ use object_store::{Certificate, ClientOptions};
 use tokio_rustls::rustls::crypto::ring;
 
 use super::bucket::{Bucket, root_cause};
+use super::listings::Connector;
 use crate::backup::BackupError;
 use crate::config::{Environment, ProcessEnvironment};
 
@@ -57,7 +58,7 @@ fn s3(name: &str, prefix: Path) -> Result<Bucket, BackupError> {
         builder = builder.with_config(key, value);
     }
     let has_credentials = builder.get_config_value(&AccessKeyId).is_some();
-    let store = builder.with_bucket_name(name).build();
+    let store = builder.with_http_connector(Connector).with_bucket_name(name).build();
     let store = store.map_err(|error| {
         BackupError::Other(format!("the AWS_* variables are invalid: {}", root_cause(&error)))
     })?;
@@ -84,7 +85,7 @@ fn google(name: &str, prefix: Path) -> Result<Bucket, BackupError> {
         }
         builder = builder.with_config(key, value);
     }
-    let store = builder.with_bucket_name(name).build().map_err(|error| {
+    let store = builder.with_http_connector(Connector).with_bucket_name(name).build().map_err(|error| {
         BackupError::Other(match root_cause(&error).downcast_ref::<io::Error>() {
             Some(error) => format!("the file in GOOGLE_APPLICATION_CREDENTIALS cannot be read: {error}"),
             None => "the GOOGLE_* variables are invalid: credentials must be a service account's key in JSON"

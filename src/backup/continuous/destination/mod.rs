@@ -5,6 +5,7 @@
 mod bucket;
 mod connect;
 mod directory;
+mod listings;
 mod rejection;
 
 use std::fmt;

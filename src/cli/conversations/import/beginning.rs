@@ -1,6 +1,6 @@
 //! The line that begins a conversation in an export: its id, settings and times.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -8,8 +8,9 @@ use serde_json::value::RawValue;
 
 use super::dates;
 use super::destination::{Existing, Options};
+use super::expiry::Expiry;
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
-use crate::formats::json::{fields_of, get_field};
+use crate::formats::json::{fields_of, get_field, string};
 
 /// The settings of a new conversation, unless the file or the options have others. The packages choose this
 /// policy too. The budget fits the context of most models, and a read can name its own.
@@ -125,6 +126,13 @@ impl<'a> ConversationFields<'a> {
         id.ok_or_else(|| "the conversation has no `id` that is a string".to_owned())
     }
 
+    /// The `user` in its metadata.
+    pub(super) fn user(&self) -> Option<String> {
+        let metadata = self.metadata.map(RawValue::get).filter(|metadata| metadata.starts_with('{'))?;
+        let user = get_field(metadata, "user").filter(|user| *user != "null")?;
+        Some(string(user).unwrap_or(user.into()).into_owned())
+    }
+
     pub(super) fn updated(&self) -> Option<Timestamp> {
         dates::read(self.updated_at?.get()).ok()?
     }
@@ -162,8 +170,14 @@ impl<'a> ConversationFields<'a> {
         ))
     }
 
-    /// The body of the request that applies these settings, and those of the options.
-    pub(super) fn body(&self, options: &Options, metadata: Option<String>, is_new: bool) -> String {
+    /// The body of the request that applies these settings, and those of the options. `expiry` is a field.
+    pub(super) fn body(
+        &self,
+        options: &Options,
+        metadata: Option<String>,
+        expiry: Option<String>,
+        is_new: bool,
+    ) -> String {
         let in_file = [self.token_budget, self.trigger_ratio, self.policy];
         let settings = options.settings.fields().into_iter().zip(in_file).map(|((name, given), in_file)| {
             let default =
@@ -174,7 +188,7 @@ impl<'a> ConversationFields<'a> {
         let created_at = written(self.created_at).or_else(|| written(self.updated_at.filter(|_| is_new)));
         let fields = settings.chain([("metadata", metadata), ("created_at", created_at)]);
         let fields = fields.filter_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)));
-        format!("{{{}}}", Vec::from_iter(fields).join(","))
+        format!("{{{}}}", Vec::from_iter(fields.chain(expiry)).join(","))
     }
 
     /// Whether the existing conversation has had changes other than appends, and was changed after the
@@ -186,8 +200,16 @@ impl<'a> ConversationFields<'a> {
             && exported_at < written(Some(&existing.updated_at))
     }
 
-    /// When the conversation expires, as a field of a request.
-    pub(super) fn expiry(&self, options: &Options) -> Option<String> {
+    pub(super) fn expiry(&self, options: &Options) -> Option<Expiry> {
+        Expiry::read(self.expires_in_seconds, self.expires_at).filter(|_| !options.drop_expiry)
+    }
+
+    /// The expiry as a field of a request, if it is set [early](super::expiry).
+    pub(super) fn early_expiry(&self, options: &Options) -> Option<String> {
+        self.expiry_field(options).filter(|_| self.expiry(options).is_some_and(Expiry::is_set_early))
+    }
+
+    fn expiry_field(&self, options: &Options) -> Option<String> {
         let fields = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
         let field = fields.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)));
         field.filter(|_| !options.drop_expiry)
@@ -198,7 +220,7 @@ impl<'a> ConversationFields<'a> {
         let updated_at = written(self.updated_at).filter(|_| !self.is_deleted());
         let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
         let restarts = options.restart_expiry && self.expires_in_seconds.is_some();
-        match (self.expiry(options), updated_at) {
+        match (self.expiry_field(options), updated_at) {
             // In one request, `expires_in_seconds` counts from `updated_at`.
             (Some(expiry), Some(at)) if !restarts => vec![format!("{at},{expiry}")],
             (expiry, updated_at) => expiry.into_iter().chain(updated_at).collect(),
@@ -208,14 +230,10 @@ impl<'a> ConversationFields<'a> {
     /// Returns a warning if the cluster will erase the conversation as soon as its [times](Self::times) are
     /// set.
     pub(super) fn expiry_warning(&self, options: &Options) -> Option<&'static str> {
-        self.expiry(options)?;
-        let (due, warning) = match self.expires_in_seconds {
-            Some(_) if options.restart_expiry || self.is_deleted() => return None,
-            Some(seconds) => {
-                let lifetime = SignedDuration::from_secs(seconds.get().parse().ok()?);
-                (self.updated()?.checked_add(lifetime).ok()?, SLIDING_EXPIRY_OVER)
-            }
-            None => (dates::read(self.expires_at?.get()).ok()??, FIXED_EXPIRY_OVER),
+        let (due, warning) = match self.expiry(options)? {
+            Expiry::Sliding(_) if options.restart_expiry || self.is_deleted() => return None,
+            Expiry::Sliding(lifetime) => (self.updated()?.checked_add(lifetime).ok()?, SLIDING_EXPIRY_OVER),
+            Expiry::Fixed(at) => (at, FIXED_EXPIRY_OVER),
         };
         (due <= Timestamp::now()).then_some(warning)
     }

@@ -5,8 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::expiry::Expiry;
+use super::marker::checksums;
 use super::report::Stopped;
 use crate::backup::erased::Erased;
 use crate::cli::conversations::put::SettingsArgs;
@@ -59,7 +62,12 @@ pub(super) struct Existing {
     pub(super) status: String,
     pub(super) version: u64,
     pub(super) last_seq: u64,
+    pub(super) token_budget: u64,
+    trigger_ratio: Value,
+    policy: Value,
     metadata: Option<Box<RawValue>>,
+    expires_in_seconds: Option<Box<RawValue>>,
+    expires_at: Option<Box<RawValue>>,
     pub(super) created_at: Box<RawValue>,
     pub(super) updated_at: Box<RawValue>,
 }
@@ -67,6 +75,25 @@ pub(super) struct Existing {
 impl Existing {
     pub(super) fn metadata(&self) -> &str {
         self.metadata.as_deref().map_or("{}", RawValue::get)
+    }
+
+    pub(super) fn expiry(&self) -> Option<Expiry> {
+        Expiry::read(self.expires_in_seconds.as_deref(), self.expires_at.as_deref())
+    }
+
+    /// Whether it has this metadata, apart from what imports note there.
+    pub(super) fn has_metadata(&self, metadata: &str) -> bool {
+        metadata.starts_with('{') && checksums(metadata) == checksums(self.metadata())
+    }
+
+    /// Whether it has the settings and the metadata in the body of a `PUT`. Of a policy, which has several
+    /// spellings, only the strategy is compared.
+    pub(super) fn has_settings(&self, body: &str) -> bool {
+        let given = |name| serde_json::from_str::<Value>(get_field(body, name)?).ok();
+        given("token_budget").is_none_or(|budget| budget == self.token_budget)
+            && given("trigger_ratio").is_none_or(|ratio| ratio.as_f64() == self.trigger_ratio.as_f64())
+            && given("policy").is_none_or(|it| *it.get("strategy").unwrap_or(&it) == self.policy["strategy"])
+            && get_field(body, "metadata").is_none_or(|metadata| self.has_metadata(metadata))
     }
 
     /// Adds this conversation's `user` to new metadata that names none. Otherwise a forgotten `--user` would

@@ -12,6 +12,7 @@ use crate::cli::input::Line;
 use crate::conversation::ToolRef;
 use crate::formats::intake::{Message, Part, digest_of};
 use crate::formats::json::{fields_of, get_field, items, string};
+use crate::formats::recall::quotes::has_redacted_quote;
 use crate::formats::stored::date::date;
 
 /// The fields that may have the date of an event, the best first.
@@ -171,7 +172,9 @@ pub(super) enum Comparison {
 /// the log may come from an earlier import. If one of them was redacted, only their roles and first dates are
 /// left to compare.
 pub(super) fn compared_with(event: &str, logged: &str) -> Comparison {
-    let is_redacted = [event, logged].iter().any(|line| get_field(line, "erased") == Some("true"));
+    let has_lost_text =
+        |line: &str| get_field(line, "erased") == Some("true") || has_redacted_quote(line.as_bytes());
+    let is_redacted = has_lost_text(event) || has_lost_text(logged);
     let has_other_date = is_redacted && first_date(event).is_some_and(|at| Some(at) != first_date(logged));
     let (event, logged) = (without_date(event.trim_ascii()), without_date(logged));
     let (Ok(mut event), Ok(logged)) = (Message::read(&event, None), Message::read(&logged, None)) else {

@@ -11,7 +11,8 @@ use super::beginning::{Beginning, ConversationFields};
 use super::destination::{Destination, Options};
 use super::event::{Conversion, text_digest_of};
 use super::load::Load;
-use super::log::Begun;
+use super::log;
+use super::owners::OneOwner;
 use super::parents::{self, Child};
 use super::products;
 use super::report::{Imported, Report, Stopped};
@@ -93,7 +94,7 @@ impl Import<'_> {
         let Chat { first, id, .. } = chat;
         let fields = fields_in(first)?;
         if !self.checked.trees.contains_key(&first.number) {
-            return Begun::from(self.destination, id, fields, input.bytes()).await?.import(input, bar).await;
+            return log::import(self.destination, id, fields, input, bar).await;
         }
         let tree = parents::read(first, &fields, input)?;
         let existing = self.destination.find(id).await?;
@@ -141,6 +142,7 @@ fn check(input: &mut Input, options: &Options) -> Result<Checked, String> {
     input.go_to_begin()?;
     let mut checked = Checked::default();
     let mut begun = None;
+    let mut owner = OneOwner::default();
     // For each event of the current conversation, whether its line has the message.
     let mut is_whole = Vec::new();
     let mut before = input.position();
@@ -150,6 +152,7 @@ fn check(input: &mut Input, options: &Options) -> Result<Checked, String> {
             let fields = ConversationFields::read(described).map_err(at)?;
             let id = options.id(&fields.id().map_err(at)?);
             ConversationId::parse(&id).map_err(|error| at(error.to_string()))?;
+            owner.check(fields.user().filter(|_| options.user.is_some())).map_err(at)?;
             begun = Some((line.number, before));
             checked.conversations += 1;
             checked.trees.extend(begun.filter(|_| fields.leaf.is_some()));

@@ -114,7 +114,8 @@ impl<'a, M> Load<'a, M> {
         match &existing {
             None => {
                 let metadata = fields.metadata(self.options, Some((IMPORTING, "0".to_owned())));
-                self.send(Method::PUT, "", fields.body(self.options, metadata, true)).await?;
+                let body = fields.body(self.options, metadata, fields.early_expiry(self.options), true);
+                self.send(Method::PUT, "", body).await?;
             }
             Some(existing) if self.resume(existing, &metadata, earlier.as_ref(), &merge).await? => {}
             Some(_) => return Ok(self.done),
@@ -124,7 +125,16 @@ impl<'a, M> Load<'a, M> {
         if !merge.has_own {
             marker.last_seq = self.last_seq;
         }
-        if merge.stays_at.is_none() {
+        // An interrupted first import has set the file's expiry, so another one is a user's.
+        let has_own_expiry = existing.as_ref().is_some_and(|existing| {
+            let is_first = earlier.is_none() && get_field(existing.metadata(), IMPORTING).is_some();
+            let in_file = fields.expiry(self.options).filter(|expiry| expiry.is_set_early());
+            is_first && in_file.is_some() && in_file != existing.expiry()
+        });
+        if merge.stays_at.is_none() && has_own_expiry {
+            marker.end_seq = end_seq;
+            self.done.kept.push("its own expiry, because it was changed after the export".to_owned());
+        } else if merge.stays_at.is_none() {
             marker.end_seq = end_seq;
             for times in fields.times(self.options) {
                 self.change(Method::PUT, "", &times).await?;

@@ -1,28 +1,29 @@
 //! Appends the log of an exported conversation, with its edits between the events.
 //!
 //! The events get seqs of the new log. The time at which an event was stored before becomes its own date,
-//! `created_at`. If a conversation has an expiry, it is set after its last event.
+//! `created_at`. The conversation's dates are set after its last event.
 
 use bytes::Bytes;
 use http::Method;
 use indicatif::ProgressBar;
-use tokio::time::sleep;
 
 use super::beginning::ConversationFields;
 use super::copies::CopiedLines;
-use super::destination::Destination;
-use super::event::{Comparison, Conversion, compared_with, dated, has_unread_date, is_result};
+use super::destination::{Destination, Existing};
+use super::event::{Conversion, dated, is_result};
+use super::known;
 use super::lines::EventLines;
+use super::opening::Opening;
 use super::repeat::Target;
 use super::report::{Imported, Stopped};
+use super::unfinished::Unfinished;
 use crate::cli::conversations::batches::{Appended, Batch, Batches, Generation, Run};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
-use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
-use crate::cli::conversations::export::FailedAt;
 use crate::cli::conversations::queue;
 use crate::cli::input::{Input, Line};
 use crate::client::responses::{Conversation, parse};
-use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, path_of};
+use crate::client::{Client, ClientError, path_of};
+use crate::formats::json::items;
 
 /// The warning for an erased conversation that begins at version 0 again, because a list of erasures cannot
 /// distinguish it from the erased one.
@@ -32,6 +33,27 @@ const ERASURE_FORGOTTEN: &str = "was erased, but this cluster does not remember 
 /// The most bytes in the events of a conversation that is created together with them. They nearly always fit
 /// into one batch.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
+
+/// Imports the conversation whose events are the next lines of `input`.
+pub(super) async fn import(
+    destination: &Destination<'_>,
+    id: &str,
+    settings: ConversationFields<'_>,
+    input: &mut Input,
+    bar: &ProgressBar,
+) -> Result<Imported, Stopped> {
+    let events_bytes = input.bytes();
+    let lines = &mut EventLines::of(input);
+    let existing = destination.find(id).await?;
+    let last_seq = existing.as_ref().map_or(0, |existing| existing.last_seq);
+    let mut known = known::count(destination.client, id, last_seq, lines).await?;
+    let begun = Begun::from(destination, id, settings, existing.as_ref(), known, events_bytes).await?;
+    if begun.last_seq != last_seq {
+        // Another client has appended meanwhile.
+        known = known::count(destination.client, id, begun.last_seq, lines).await?;
+    }
+    begun.import(lines, known, bar).await
+}
 
 /// A conversation that is ready for the imported events.
 pub(super) struct Begun<'a> {
@@ -45,6 +67,10 @@ pub(super) struct Begun<'a> {
     pub(super) token_budget: u64,
     /// Whether it was changed here after the export.
     pub(super) is_newer: bool,
+    /// Whether an earlier import has left it [unfinished](super::unfinished).
+    pub(super) is_resumed: bool,
+    /// Whether it is marked as unfinished now.
+    is_marked: bool,
     edits: Edits,
     /// What to set after the import: see [`ConversationFields::times`].
     times: Vec<String>,
@@ -63,48 +89,35 @@ pub(super) struct Begun<'a> {
 
 impl<'a> Begun<'a> {
     /// Creates the conversation, or applies the settings to an existing one that has not changed since.
-    /// Its events have at most `events_bytes`.
-    pub(super) async fn from(
+    /// It has the first `known` events of the file, and these events have at most `events_bytes` in all.
+    async fn from(
         destination: &Destination<'a>,
         id: &str,
         mut settings: ConversationFields<'_>,
+        existing: Option<&Existing>,
+        known: u64,
         events_bytes: u64,
     ) -> Result<Begun<'a>, Stopped> {
-        let existing = destination.find(id).await?;
         let Destination { client, options, .. } = *destination;
         let is_deleted = settings.is_deleted();
-        let mut metadata = settings.metadata(options, None);
-        if let Some(existing) = &existing {
-            metadata = metadata.map(|metadata| existing.keep_user(metadata));
-        }
-        let newer = existing.as_ref().filter(|existing| settings.is_outdated_by(existing));
-        let mut kept = Vec::new();
-        // Do not report an exported tombstone that is deleted here too: its last change was an earlier
-        // import's deletion.
-        if let Some(newer) = newer.filter(|newer| !is_deleted || newer.status != "tombstoned") {
-            let differs = metadata.as_ref().is_some_and(|metadata| metadata != newer.metadata());
-            let own = [("metadata", differs), ("expiry", settings.expiry(options).is_some())];
-            let own = own.into_iter().filter(|(_, differs)| *differs);
-            kept.extend(
-                own.map(|(what, _)| format!("its own {what}, because it was changed after the export")),
-            );
-        }
-        let body = match newer {
-            Some(_) => format!("{{{}}}", options.given_settings().join(",")),
-            None => settings.body(options, metadata, existing.is_none()),
-        };
+        let edits = settings.take_edits();
+        let Opening { body, is_newer, is_resumed, is_marked, kept } =
+            Opening::of(destination, id, &settings, &edits, existing, known).await?;
         // A short conversation saves a request, unless a later step needs what `PUT` returns. Its versions
         // begin at 0, because `find` has checked that its ID was not erased.
-        let is_plain = !settings.has_edits() && settings.queued.is_none() && !options.include_erased;
+        let needs_budget = edits.edits.iter().any(|edit| edit.kind == Kind::Settings);
+        let is_plain = !needs_budget && settings.queued.is_none() && !options.include_erased;
         let is_short = (1..=SHORT_BYTES_MAX).contains(&events_bytes);
         let (create, (generation, last_seq, token_budget)) = if existing.is_none() && is_plain && is_short {
             (Some(body), Default::default())
         } else {
+            // The file's metadata replaces that of an existing conversation.
+            let updating = existing.is_some().then(|| client.only_updating());
             let Conversation { version, last_seq, token_budget, created_at, .. } =
-                put(client, id, body, is_deleted).await?;
+                put(updating.as_ref().unwrap_or(client), id, body, is_deleted).await?;
             (None, (Generation { created_at, version }, last_seq, token_budget))
         };
-        let times = if newer.is_none() { settings.times(options) } else { Vec::new() };
+        let times = if is_newer { Vec::new() } else { settings.times(options) };
         let was_erased = settings.erased_at.is_some();
         let is_erasure_forgotten = was_erased && generation.version == 0 && options.prefix.is_none();
         Ok(Begun {
@@ -114,10 +127,12 @@ impl<'a> Begun<'a> {
             create,
             last_seq,
             token_budget,
-            is_newer: newer.is_some(),
-            edits: settings.take_edits(),
+            is_newer,
+            is_resumed,
+            is_marked,
+            edits,
             times,
-            expiry_warning: settings.expiry_warning(options).filter(|_| newer.is_none()),
+            expiry_warning: settings.expiry_warning(options).filter(|_| !is_newer),
             was_erased,
             is_erasure_forgotten,
             is_deleted,
@@ -127,9 +142,12 @@ impl<'a> Begun<'a> {
     }
 
     /// Appends the events that follow in the input, up to the next conversation.
-    pub(super) async fn import(&self, input: &mut Input, bar: &ProgressBar) -> Result<Imported, Stopped> {
-        let lines = &mut EventLines::of(input);
-        let known = self.known(lines).await?;
+    async fn import(
+        &self,
+        lines: &mut EventLines<'_>,
+        known: u64,
+        bar: &ProgressBar,
+    ) -> Result<Imported, Stopped> {
         let mut kept = self.kept.clone();
         let mut edits = self.edits.edits.as_slice();
         if known == 0 && self.last_seq > 0 {
@@ -234,9 +252,12 @@ impl<'a> Begun<'a> {
             )));
         }
         let mut imported = Imported { appended: run.done, ..target.finish().await.map_err(unfinished)? };
-        if known < self.last_seq {
+        // An interrupted import may have sent the queued messages, which have then joined the log.
+        let joined = self.queued.as_deref().filter(|_| self.is_resumed).map_or(0, |list| items(list).count());
+        if known < self.last_seq && known + joined as u64 != self.last_seq {
             // The conversation has events that are not in the file, so it keeps its own times, expiry and
             // status.
+            self.unmark().await?;
             return Ok(imported);
         }
         if let Some(list) = &self.queued {
@@ -246,6 +267,7 @@ impl<'a> Begun<'a> {
             };
         }
         self.set_times(target.version).await?;
+        self.unmark().await?;
         imported.warnings.extend(self.expiry_warning);
         if self.is_deleted {
             match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
@@ -255,6 +277,10 @@ impl<'a> Begun<'a> {
             }
         }
         Ok(imported)
+    }
+
+    async fn unmark(&self) -> Result<(), ClientError> {
+        if self.is_marked { Unfinished::end(self.client, &self.id).await } else { Ok(()) }
     }
 
     /// Restores the exported `updated_at`, so that listings keep their order, and sets the expiry. If another
@@ -269,66 +295,6 @@ impl<'a> Begun<'a> {
             }
         }
         Ok(())
-    }
-
-    /// Returns how many of the events an earlier import has already appended: the log then begins with them.
-    /// If the log begins with other events, the result is 0 and all events are appended.
-    async fn known(&self, lines: &mut EventLines<'_>) -> Result<u64, Stopped> {
-        let first = lines.input.position();
-        let mut attempts = 0;
-        loop {
-            let known = match self.last_seq {
-                0 => Ok(0),
-                _ => self.compare(lines).await,
-            };
-            lines.input.go_to(first)?;
-            match known {
-                Err(FailedAt::Node(error)) if attempts < ATTEMPTS_MAX && self.client.is_transient(&error) => {
-                    attempts += usize::from(!self.client.is_waiting_its_turn(&error));
-                    sleep(ATTEMPTS_APART).await;
-                }
-                Err(FailedAt::Node(error)) => return Err(error.into()),
-                Err(FailedAt::Here(why)) => return Err(Stopped::Unfit(why)),
-                Ok(known) => return Ok(known),
-            }
-        }
-    }
-
-    /// Compares the file with the log, and returns how many events are already stored. Rejects a file that
-    /// matches most, but not all, events by position: it is a corrected copy, and would duplicate the
-    /// conversation. A few equal events are coincidence, such as "hello" or a system prompt.
-    async fn compare(&self, lines: &mut EventLines<'_>) -> Result<u64, FailedAt> {
-        let range = format!("{}/events?copy=true&from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
-        let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
-        let mut compared = 0;
-        let mut equal = 0;
-        let mut first_different = None;
-        let mut with_other_dates = Vec::new();
-        let mut has_unread_dates = false;
-        while let Some(event) = lines.next().map_err(FailedAt::Here)? {
-            let Some(logged) = log.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? else { break };
-            compared += 1;
-            let logged = String::from_utf8_lossy(&logged);
-            has_unread_dates |= has_unread_date(&event.text) || has_unread_date(&logged);
-            match compared_with(&event.text, &logged) {
-                Comparison::Equal => equal += 1,
-                Comparison::Different => _ = first_different.get_or_insert((event.number, compared)),
-                Comparison::OtherDate => with_other_dates.push((event.number, compared)),
-            }
-        }
-        if has_unread_dates {
-            equal += with_other_dates.len() as u64;
-        } else {
-            first_different = with_other_dates.into_iter().chain(first_different).min();
-        }
-        match first_different {
-            None => Ok(equal),
-            Some((line, seq)) if equal * 2 > compared => Err(FailedAt::Here(format!(
-                "it has {equal} of these events already, but line {line} differs from its event #{seq}. A log \
-                 cannot be changed: change the id, or erase the conversation and pass --include-erased"
-            ))),
-            Some(_) => Ok(0),
-        }
     }
 }
 

@@ -10,8 +10,8 @@ use crate::formats::json::{fields_of, get_field};
 
 /// The key of the [`Marker`]. Imports of release 0.3.0 wrote none.
 pub(super) const IMPORTED: &str = "imported";
-/// The key that is set until an import is complete. Its value is the seq at which the transcript is to end,
-/// or 0 for the leaf of the file.
+/// The key that is set until an import is complete. For a tree, its value is the seq at which the
+/// transcript is to end, or 0 for the leaf of the file. For a log, see [`super::unfinished`].
 pub(super) const IMPORTING: &str = "importing";
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -9,17 +9,22 @@ mod copies;
 mod dates;
 mod destination;
 pub(super) mod event;
+mod expiry;
+mod known;
 mod lines;
 mod load;
 mod log;
 mod marker;
 mod merge;
+mod opening;
+mod owners;
 mod parents;
 mod products;
 mod repeat;
 mod report;
 mod stored;
 mod tree;
+mod unfinished;
 
 use std::path::PathBuf;
 

@@ -49,6 +49,10 @@ pub(super) struct Target<'a> {
     /// Whether the conversation has rewinds that the file does not. A summary from the file could bring back
     /// the rewound content.
     has_own_rewinds: bool,
+    /// Whether an import was interrupted, perhaps between the conversation's last event and its edits.
+    is_resumed: bool,
+    /// Whether the interrupted import has not changed the settings after that event.
+    lacks_settings: bool,
     /// Whether it was changed here after the export.
     is_newer: bool,
     /// The events that are redacted here, but not in the file. A summary from the file could bring back their
@@ -65,8 +69,8 @@ impl<'a> Target<'a> {
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
         let had = if is_new { Edits::default() } else { Edits::of(get, id, generation.version).await? };
         let rewound = had.rewound();
-        let in_file = wanted.rewound();
-        let has_own_rewinds = rewound.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
+        let has_own_rewinds = had.rewinds_more_than(wanted);
+        let lacks_settings = begun.is_resumed && *last_seq > 0 && !had.has_settings_after(*last_seq);
         let of_kind = |kind| had.edits.iter().filter(move |edit| edit.kind == kind);
         let range = |edit: &Edit| (edit.from_seq, edit.to_seq);
         let relations = had.edits.iter().filter(|edit| edit.of_seq > 0 && edit.kind != Kind::Removed);
@@ -93,6 +97,8 @@ impl<'a> Target<'a> {
             rewound,
             rewound_in_file: Gaps::default(),
             has_own_rewinds,
+            is_resumed: begun.is_resumed,
+            lacks_settings,
             is_newer: begun.is_newer,
             own_redactions,
             done: Imported::default(),
@@ -108,8 +114,8 @@ impl<'a> Target<'a> {
         // The first event of the edit's range that is still in the transcript.
         let first = self.rewound.at_or_after(from_seq);
         match kind {
-            Kind::Settings if is_new => self.touch_settings().await?,
-            Kind::Redaction if from_seq > self.had_events => {
+            Kind::Settings if is_new || is_at_end && self.lacks_settings => self.touch_settings().await?,
+            Kind::Redaction if from_seq > self.had_events || self.awaits_redaction(from_seq).await? => {
                 let path = format!("/events/{from_seq}?copy=true&if_version={}", self.version);
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
@@ -171,6 +177,16 @@ impl<'a> Target<'a> {
             self.rewound_in_file.insert((from_seq, to_seq));
         }
         Ok(())
+    }
+
+    /// Whether an interrupted import has stored the placeholder of a redacted message, but not its redaction.
+    async fn awaits_redaction(&self, seq: u64) -> Result<bool, ClientError> {
+        if !self.is_resumed || self.redacted.contains(&seq) {
+            return Ok(false);
+        }
+        let page: Value =
+            self.client.read(&format!("{}/events?from_seq={seq}&to_seq={seq}", self.path)).await?;
+        Ok(page["events"][0]["erased"] == true)
     }
 
     /// Has the server append copies. `false` if it rejects them.
@@ -305,8 +321,7 @@ impl<'a> Target<'a> {
     /// Replays a change of settings, by changing the budget and changing it back. This matters because a
     /// window's beginning depends on when the settings last changed.
     async fn touch_settings(&mut self) -> Result<(), ClientError> {
-        let other = if self.token_budget == 1 { 2 } else { self.token_budget - 1 };
-        for budget in [other, self.token_budget] {
+        for budget in [interim_budget(self.token_budget), self.token_budget] {
             self.post(Method::PUT, "", &format!(r#""token_budget":{budget}"#)).await?;
         }
         Ok(())
@@ -329,12 +344,17 @@ struct Changed {
     version: u64,
 }
 
+/// The budget that a conversation has for a moment while a change of its settings is replayed.
+pub(super) fn interim_budget(token_budget: u64) -> u64 {
+    if token_budget <= 1 { 2 } else { token_budget - 1 }
+}
+
 /// The fields of a request that repeats a relation.
 fn relation(kind: Kind, from_seq: u64, to_seq: u64, of_seq: u64) -> String {
     format!(r#""type":{},"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#, serde_json::json!(kind))
 }
 
 /// The keys that an edit merges into the metadata of a message.
-fn keys_of(edit: &Edit) -> Option<Value> {
+pub(super) fn keys_of(edit: &Edit) -> Option<Value> {
     serde_json::from_str(edit.metadata.as_ref()?.get()).ok()
 }

@@ -17,7 +17,6 @@ use crate::archive::{self, RestoreError};
 use crate::backup::chain::Chain;
 use crate::backup::erased::{Applied, Erased, Restored, Verdict};
 use crate::backup::expiries::Expiries;
-use crate::backup::file::Reader;
 use crate::backup::local::Gaps;
 use crate::backup::survey::{Survey, edited};
 use crate::backup::walk::Sum;
@@ -211,8 +210,8 @@ async fn add_erasures(chain: &Chain, erased: &mut Erased, config: &Config) -> Re
 pub(super) fn add_saved_erasures(chain: &Chain, erased: &mut Erased) -> Result<(Restored, Applied), String> {
     let header = chain.header();
     let begun_at: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
-    let end = Reader::open(chain.path())?.read_erased(erased)?;
-    erased.lack_until(end.forgotten_ms.unwrap_or(begun_at.as_millisecond().unsigned_abs()));
+    let end = chain.erasures(|erasures| Ok(erased.add_saved(&erasures)?))?;
+    erased.lack_until(end.erasures_known_after_ms().unwrap_or(begun_at.as_millisecond().unsigned_abs()));
     let may_lack_writes =
         header.local.as_ref().is_some_and(Gaps::may_lack_writes) || !header.doubts.is_empty();
     let complete_until = (!may_lack_writes).then_some(begun_at);

@@ -18,6 +18,7 @@ use crate::commands::edit::EditEvent;
 use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
 use crate::commands::queue::TakeQueued;
+use crate::commands::redact_quote::RedactQuote;
 use crate::commands::replies::{BeginReply, ChangeReply};
 use crate::commands::retention_period::RetentionPeriod;
 use crate::commands::rules::Rules;
@@ -30,6 +31,7 @@ use crate::messages::hints::Hints;
 use crate::messages::message::{Location, NewMessage};
 use crate::policy::{read_policy, read_ratio, write_policy};
 use crate::record::annotations::Patches;
+use crate::record::obligation::Rescue;
 use crate::record::pins::{ForkPin, ForkRef};
 use crate::record::queue::Queued;
 use crate::record::relations::Relation;
@@ -47,6 +49,8 @@ const FORMAT_OF_PROTOCOL_16: u8 = 5;
 const FORMAT_WITH_CLOCK: u8 = 6;
 /// Ends with a flag that says whether the latest clock follows.
 const FORMAT_OF_PROTOCOL_18: u8 = 7;
+/// The layout of `FORMAT_OF_PROTOCOL_18`.
+const FORMAT_OF_PROTOCOL_22: u8 = 8;
 
 const PUT: u8 = 0;
 const PATCH_METADATA: u8 = 1;
@@ -80,6 +84,9 @@ const CHANGE_REPLY: u8 = 49;
 /// A write, followed by the layout of `BEGIN_REPLY`.
 const WRITE_AND_BEGIN_REPLY: u8 = 50;
 const STOP_TURN: u8 = 51;
+/// Whether a write follows, the layout of one of the two other begins, and the rescue.
+const BEGIN_REPLY_WITH_RESCUE: u8 = 52;
+const EXPIRE_LEASE: u8 = 53;
 /// The layout of `REDACT`, after an optional `at_version`.
 const REDACT_WITH_SUMMARIES: u8 = 55;
 const SWITCH: u8 = 56;
@@ -99,6 +106,8 @@ const TAKE_QUEUED: u8 = 72;
 const WITHDRAW: u8 = 73;
 /// A restored piece that has only queued messages.
 const RESTORE_QUEUED: u8 = 74;
+/// The layout of `RESTORE_QUEUED`, followed by `interrupted_upto`.
+const RESTORE_QUEUED_WITH_INTERRUPTED: u8 = 75;
 const WRITE_CHECKPOINTS: u8 = 80;
 /// A restore of part of a conversation with checkpoints. They follow the tag and the fields of a restore
 /// without checkpoints.
@@ -106,6 +115,7 @@ const RESTORE_WITH_CHECKPOINTS: u8 = 81;
 const GIVE_UP_SUMMARY: u8 = 104;
 const RETAIN: u8 = 105;
 const RETAIN_WITH_KEYS: u8 = 112;
+const REDACT_QUOTE: u8 = 113;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -118,7 +128,10 @@ impl Action {
             Action::Summarise { counted: Counted::AlsoRewinds, .. } => COMPACT,
             Action::Summarise { .. } => SUMMARISE,
             Action::Tombstone => TOMBSTONE,
-            Action::Restore(restore) if !restore.queued.is_empty() => RESTORE_QUEUED,
+            Action::Restore(restore) if !restore.queued.is_empty() => match restore.interrupted_upto {
+                0 => RESTORE_QUEUED,
+                _ => RESTORE_QUEUED_WITH_INTERRUPTED,
+            },
             Action::Restore(Restore { recorded: Some(recorded), .. }) => match recorded.counted {
                 Counted::AlsoRewinds => RESTORE_AS_RECORDED,
                 Counted::Summaries => RESTORE_WITH_MANY_RANGES,
@@ -133,6 +146,7 @@ impl Action {
             Action::Redact { ends_summaries: true, .. } => REDACT_WITH_SUMMARIES,
             Action::Redact { at_version: None, .. } => REDACT,
             Action::Redact { .. } => REDACT_AS_READ,
+            Action::RedactQuote(_) => REDACT_QUOTE,
             Action::Rewind { counted: Counted::AlsoRewinds, .. } => REWIND,
             Action::Rewind { .. } => REWIND_ONCE,
             Action::Pin { .. } => PIN,
@@ -142,9 +156,11 @@ impl Action {
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
             Action::Fork(_) => FORK_WITH_SUPERSEDED,
             Action::Fill(_) => FILL,
+            Action::BeginReply(begin) if begin.rescue.is_some() => BEGIN_REPLY_WITH_RESCUE,
             Action::BeginReply(begin) if begin.write.is_some() => WRITE_AND_BEGIN_REPLY,
             Action::BeginReply(_) => BEGIN_REPLY,
             Action::StopTurn => STOP_TURN,
+            Action::ExpireLease { .. } => EXPIRE_LEASE,
             Action::ChangeReply(_) => CHANGE_REPLY,
             Action::Switch(switch) if switch.knows_revisions => SWITCH_TO_NEWEST_REVISION,
             Action::Switch(_) => SWITCH,
@@ -200,9 +216,12 @@ impl Action {
                 out.optional(range.to);
                 write_messages(out, replacement);
             }
-            Action::Restore(Restore { after, queued, .. }) if !queued.is_empty() => {
+            Action::Restore(Restore { after, queued, interrupted_upto, .. }) if !queued.is_empty() => {
                 out.optional(*after);
                 write_list(out, queued, |out, queued| queued.write_to(out));
+                if *interrupted_upto > 0 {
+                    out.varint(*interrupted_upto);
+                }
             }
             Action::Restore(restore) => restore.write(out),
             Action::Write(write) => write.write_to(out),
@@ -216,6 +235,7 @@ impl Action {
                 out.varint(*seq);
                 write_messages(out, std::slice::from_ref(placeholder));
             }
+            Action::RedactQuote(quote) => quote.write_to(out),
             Action::Rewind { to_seq, idempotency, counted } => {
                 out.varint(rewind::encoded(*to_seq));
                 if *counted == Counted::Summaries {
@@ -229,7 +249,15 @@ impl Action {
             Action::Unpin(pin) => pin.write_to(out),
             Action::Fork(fork) => fork.write_to(out),
             Action::Fill(fill) => fill.write_to(out),
-            Action::BeginReply(begin) => begin.write_to(out),
+            Action::BeginReply(begin) => match begin.rescue {
+                None => begin.write_to(out),
+                Some(rescue) => {
+                    out.flag(begin.write.is_some());
+                    begin.write_to(out);
+                    rescue.write_to(out);
+                }
+            },
+            Action::ExpireLease { begun } => out.varint(*begun),
             Action::ChangeReply(change) => change.write_to(out),
             Action::Switch(switch) => switch.write_to(out),
             Action::Edit(edit) => edit.write_to(out),
@@ -315,6 +343,7 @@ impl Action {
                 seq: input.varint()?,
                 placeholder: read_one_message(input, base, locations)?,
             },
+            REDACT_QUOTE => Action::RedactQuote(RedactQuote::read_from(input, base, locations)?),
             GIVE_UP_SUMMARY => Action::GiveUpSummary {
                 lost: (input.varint_u32()?, input.varint_u32()?),
                 placeholder: read_one_message(input, base, locations)?,
@@ -337,7 +366,13 @@ impl Action {
                 let has_write = ordinal == WRITE_AND_BEGIN_REPLY;
                 Action::BeginReply(Box::new(BeginReply::read_from(input, has_write, base, locations)?))
             }
+            BEGIN_REPLY_WITH_RESCUE => {
+                let has_write = input.flag()?;
+                let begin = BeginReply::read_from(input, has_write, base, locations)?;
+                Action::BeginReply(Box::new(BeginReply { rescue: Some(Rescue::read_from(input)?), ..begin }))
+            }
             STOP_TURN => Action::StopTurn,
+            EXPIRE_LEASE => Action::ExpireLease { begun: input.varint()? },
             CHANGE_REPLY => Action::ChangeReply(Box::new(ChangeReply::read_from(input, base, locations)?)),
             SWITCH | SWITCH_TO_NEWEST_REVISION => {
                 Action::Switch(Switch::read_from(input, ordinal != SWITCH, base, locations)?)
@@ -351,12 +386,13 @@ impl Action {
                 RetentionPeriod::read_from(input, ordinal != RETAIN)
             })?),
             WITHDRAW => Action::Withdraw { number: input.varint()? },
-            RESTORE_QUEUED => {
+            RESTORE_QUEUED | RESTORE_QUEUED_WITH_INTERRUPTED => {
                 let after = input.optional()?;
                 let read = read_list(input, |input| Queued::read_from(input, base))?;
                 locations.extend(read.iter().map(|(_, location)| *location));
                 let queued = read.into_iter().map(|(queued, _)| queued).collect();
-                Action::Restore(Restore { after, queued, ..Restore::default() })
+                let interrupted_upto = if ordinal == RESTORE_QUEUED { 0 } else { input.varint()? };
+                Action::Restore(Restore { after, queued, interrupted_upto, ..Restore::default() })
             }
             OVERFLOW => Action::Overflow { max_tokens: input.varint()? },
             RESTORE_WITH_PATCHES => {
@@ -378,6 +414,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();
         let format = match self.rules {
+            Rules::Protocol22 => FORMAT_OF_PROTOCOL_22,
             Rules::Protocol18 => FORMAT_OF_PROTOCOL_18,
             _ if self.latest_clock_ms.is_some() => FORMAT_WITH_CLOCK,
             Rules::Protocol16 => FORMAT_OF_PROTOCOL_16,
@@ -411,7 +448,7 @@ impl Command {
             out.flag(*is_reset);
             write_entries(&mut out, entries);
         }
-        if format == FORMAT_OF_PROTOCOL_18 {
+        if format >= FORMAT_OF_PROTOCOL_18 {
             out.flag(self.latest_clock_ms.is_some());
         }
         if let Some(latest_ms) = self.latest_clock_ms {
@@ -422,7 +459,7 @@ impl Command {
 
     /// The conversation that an encoded command names. `None` for other entries of a log.
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
-        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_18).ok()?;
+        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_22).ok()?;
         input.id().ok()
     }
 
@@ -430,20 +467,20 @@ impl Command {
     /// write.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
-            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_18)?;
+            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_22)?;
             let _id = input.bytes()?;
             let _now_ms = input.varint()?;
             let _guard = Guard::read_from(&mut input)?;
             input.u8()
         };
-        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_18)))
-            && matches!(ordinal(), Ok(BEGIN_REPLY | WRITE_AND_BEGIN_REPLY))
+        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_22)))
+            && matches!(ordinal(), Ok(BEGIN_REPLY | WRITE_AND_BEGIN_REPLY | BEGIN_REPLY_WITH_RESCUE))
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of
     /// every message body, in order.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<(Command, Vec<Location>), CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_18)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_22)?;
         let mut locations = Vec::new();
         let id = input.id()?;
         let now_ms = input.varint()?;
@@ -453,10 +490,11 @@ impl Command {
             return Err(CodecError::UnknownOrdinal { what: "action", value: ordinal.into() });
         }
         let action = Action::read_from(&mut input, ordinal, base, &mut locations)?;
-        let has_clock = format == FORMAT_WITH_CLOCK || format == FORMAT_OF_PROTOCOL_18 && input.flag()?;
+        let has_clock = format == FORMAT_WITH_CLOCK || format >= FORMAT_OF_PROTOCOL_18 && input.flag()?;
         let latest_clock_ms = has_clock.then(|| input.varint()).transpose()?;
         input.expect_end()?;
         let rules = match format {
+            FORMAT_OF_PROTOCOL_22 => Rules::Protocol22,
             FORMAT_OF_PROTOCOL_18 => Rules::Protocol18,
             FORMAT_OF_PROTOCOL_16 | FORMAT_WITH_CLOCK => Rules::Protocol16,
             FORMAT_OF_PROTOCOL_15 => Rules::Protocol15,

@@ -375,6 +375,8 @@ fn read_description(input: &mut Reader) -> Result<Description, CodecError> {
         is_replying: false,
         retention: None,
         queue: None,
+        losses: None,
+        due_since_ms: None,
     })
 }
 

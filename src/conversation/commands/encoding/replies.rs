@@ -68,6 +68,7 @@ impl BeginReply {
             chunks,
             take_over,
             write,
+            rescue: None,
         })
     }
 }

@@ -50,7 +50,7 @@ impl ChangeTo<'_> {
         if end.next.is_some_and(|sent| sent > next) {
             return Err(Rejection::ChunkGap { next }.into());
         }
-        let status = if end.failed { ReplyStatus::Failed } else { ReplyStatus::Completed };
+        let status = end.status();
         if let Some(events) = &end.events {
             return self.finish(at, status, events, note);
         }

@@ -8,6 +8,7 @@ use super::BeginReply;
 use super::turns::IfReplying;
 use crate::commands::apply::{Applying, ChangeTo, Effects};
 use crate::commands::write::create_unless_erased;
+use crate::record::closed_calls::NO_CALL;
 use crate::record::queue::QueueState;
 use crate::record::rejection::Stopped;
 use crate::replies::chunks::Chunks;
@@ -69,9 +70,14 @@ impl ChangeTo<'_> {
                 return Err(Rejection::InvalidRange { message, covering: None }.into());
             }
         }
+        let given_up = if begin.rescue.is_some() { self.ended_upto()? } else { NO_CALL };
+        let mut losses = self.conversation.losses_so_far();
         let mut effects = match &begin.write {
             Some(write) => {
                 let mut effects = self.write_if(write, created, Self::check_may_begin)?;
+                if write.due {
+                    losses = self.conversation.losses_so_far();
+                }
                 self.tend_queue(&mut effects)?;
                 effects
             }
@@ -81,9 +87,10 @@ impl ChangeTo<'_> {
             }
         };
         // After a restore, the queue may have messages that nothing holds. Let them join before the reply.
-        if self.conversation.queue_state() == Some(QueueState::Due) {
+        if self.conversation.state_of_messages() == Some(QueueState::Due) {
             self.join(&mut effects)?;
         }
+        self.begin_attempt(begin.rescue, losses, given_up);
         self.open(begin);
         let outcome =
             match (self.replied(self.conversation.replies.list.len() - 1, true).outcome, effects.outcome) {

@@ -4,6 +4,7 @@
 //! nor what others wrote while the reply was open.
 
 use crate::commands::apply::{ChangeTo, Effects};
+use crate::commands::obligation::Verdict;
 use crate::commands::plan::Plan;
 use crate::record::rejection::Stopped;
 use crate::record::unanswered::Unanswered;
@@ -24,6 +25,8 @@ impl ChangeTo<'_> {
         let reply = &self.conversation.replies.list[at];
         let version_before = self.conversation.version;
         let continues = reply.continues;
+        let attempt = self.conversation.attempt_of(reply.info.begun);
+        let was_abandoned = reply.info.status == ReplyStatus::Abandoned;
         let began_at = reply.details.as_ref().map(|details| details.began_at);
         // The client may have appended the message itself, and redacted it since.
         let (redacted, mut appended) = match began_at {
@@ -40,23 +43,39 @@ impl ChangeTo<'_> {
         if began_at.is_some() && redacted.is_some() {
             status = ReplyStatus::Stopped;
         }
-        if status != ReplyStatus::Abandoned
-            && self.rules().records_empty_replies()
-            && self.conversation.unanswered().is_some_and(|unanswered| unanswered.is_due())
+        // A lost worker's stream may be complete. That ends the turn, unless somebody must run its calls.
+        if was_abandoned
+            && status == ReplyStatus::Completed
+            && attempt.is_some_and(|attempt| self.conversation.has_calls_of(attempt))
         {
+            status = ReplyStatus::Abandoned;
+        }
+        let verdict = attempt.map(|attempt| self.conversation.verdict(attempt, status));
+        let is_retried = verdict == Some(Verdict::Lost);
+        // An abandoned reply does not count as an answer. So if its writer dies without output, the reply to
+        // joined messages is due again.
+        let is_answer = status != ReplyStatus::Abandoned || verdict == Some(Verdict::LostLast);
+        let is_empty = attempt.is_some_and(|attempt| !self.conversation.has_spoken_in(attempt))
+            || self.rules().records_empty_replies()
+                && self.conversation.unanswered().is_some_and(|unanswered| unanswered.is_due());
+        if is_answer && is_empty {
             appended.full_changes.extend(self.record(ChangeKind::Queue(QueueChange::Answered)));
         }
         let has_events = !seqs.is_empty();
         let versions_made = self.conversation.version - version_before;
         let end = ReplyEnd { seqs, version: self.conversation.version() };
-        if status != ReplyStatus::Completed {
+        if status != ReplyStatus::Completed && !is_retried {
             self.conversation.interrupt_calls(self.conversation.last_seq);
         }
-        // An abandoned reply does not count as an answer. So if its writer dies without output, the reply to
-        // joined messages is due again.
-        if status != ReplyStatus::Abandoned {
+        // After a loss, the obligation stands for the joined messages, so that a stop ends them too.
+        if is_answer || is_retried {
             self.conversation.unanswered().into_iter().for_each(Unanswered::answer);
+        }
+        if is_answer {
             self.conversation.forget_joined();
+        }
+        if let Some(verdict) = verdict {
+            self.end_attempt(verdict);
         }
         let replies = &mut self.conversation.replies;
         let reply = &mut replies.list[at];
@@ -71,6 +90,7 @@ impl ChangeTo<'_> {
         }
         if let Some(report) = reply.options
             && !has_events
+            && !is_retried
         {
             replies.last = Some(Box::new((ReplyInfo { has_chunks: false, ..reply.info.clone() }, report)));
         }

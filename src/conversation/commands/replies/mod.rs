@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::write::Write;
+use crate::record::obligation::Rescue;
 use crate::replies::chunks::Chunks;
 use crate::replies::{ReplyId, ReplyStatus};
 
@@ -30,6 +31,8 @@ pub struct BeginReply {
     pub take_over: bool,
     /// Applied first, in the same step. It neither closes, queues nor copies, and excludes `continues`.
     pub write: Option<Write>,
+    /// Makes a reply due again if this one loses its worker.
+    pub rescue: Option<Rescue>,
 }
 
 /// What the writer says at the end of its reply.
@@ -43,6 +46,13 @@ pub struct EndReply {
     pub events: Option<Write>,
     /// With `events`, the reply's report. Otherwise a last chunk that only the assembler gets.
     pub note: Option<Bytes>,
+}
+
+impl EndReply {
+    /// The status with which this closes a reply.
+    pub fn status(&self) -> ReplyStatus {
+        if self.failed { ReplyStatus::Failed } else { ReplyStatus::Completed }
+    }
 }
 
 /// Changes a reply that has begun. All steps can be repeated.

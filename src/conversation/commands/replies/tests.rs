@@ -33,6 +33,7 @@ fn beginning(name: &str) -> BeginReply {
         chunks: Vec::new(),
         take_over: false,
         write: None,
+        rescue: None,
     }
 }
 

@@ -12,7 +12,7 @@ use crate::commands::apply::ChangeTo;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
 use crate::record::rejection::Stopped;
 use crate::record::transcript::Transcript;
-use crate::{Action, Command, Conversation, NewMessage, Rejection, Revisions, RoleKind, ToolRef};
+use crate::{Action, Command, Conversation, NewMessage, Rejection, Revisions, RoleKind, ToolRef, Write};
 
 /// What a new reply, a rewind or a user message does while a reply is open. The ordinals are persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -59,7 +59,7 @@ impl ChangeTo<'_> {
     }
 
     /// Rejects a new turn while a reply is open, unless the command is to proceed.
-    pub(super) fn check_turn(&self, keeps: Option<u64>) -> Result<(), Rejection> {
+    pub(crate) fn check_turn(&self, keeps: Option<u64>) -> Result<(), Rejection> {
         if self.entry.command.guard.if_replying.proceeds() { Ok(()) } else { self.check_no_reply(keeps) }
     }
 
@@ -122,6 +122,26 @@ pub(crate) fn begins_turn(message: &NewMessage) -> bool {
         }
     }
     message.role == RoleKind::User && says && !has_result
+}
+
+impl Write {
+    /// Whether it has a user message.
+    pub fn begins_turn(&self) -> bool {
+        self.messages.iter().any(begins_turn)
+    }
+
+    /// Whether it speaks for the assistant, without a user message, a tool call or a result. Such a write
+    /// passes an open reply, whose writer may append its own output.
+    pub fn only_answers(&self) -> bool {
+        let speaks = |message: &NewMessage| {
+            message.role == RoleKind::Other && message.parts.iter().any(|part| !is_silent(&part.kind))
+        };
+        self.messages.iter().any(speaks) && !self.begins_turn() && !self.uses_tools()
+    }
+
+    pub(crate) fn uses_tools(&self) -> bool {
+        self.messages.iter().flat_map(|message| &message.parts).any(|part| part.tool != ToolRef::None)
+    }
 }
 
 impl Command {

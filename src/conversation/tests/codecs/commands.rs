@@ -361,35 +361,56 @@ fn commands_of_protocol_21() -> [(&'static str, Command); 7] {
     ]
 }
 
-#[test]
-fn only_the_new_commands_need_the_new_protocol() {
-    for (name, command) in commands_of_protocol_21() {
-        assert_eq!(command.required_protocol(), PROTOCOL_21, "{name}");
-    }
-    for (name, command) in commands().into_iter().chain(commands_of_generations()).chain(commands_of_queues())
-    {
-        assert_eq!(command.required_protocol(), OLDEST_PROTOCOL, "{name}");
-    }
+fn redactions_of_protocol_22() -> [(&'static str, Command); 3] {
+    let quote = crate::RedactQuote {
+        seq: 300,
+        of_seq: 7,
+        at_version: 305,
+        replaced: (300, u32::MAX),
+        body: "new".into(),
+    };
+    let mut removal = command(Action::RemoveRounds { from_seq: 3, to_seq: 4 });
+    removal.reach_all_summaries();
+    let changes =
+        [ChangeKind::RedactedQuote { seq: 300, of_seq: 7 }, ChangeKind::LiftedSummaries { from_seq: 300 }];
+    let versions = changes.map(RestoredVersion::Change).into();
+    [
+        ("redact_quote", command(Action::RedactQuote(quote))),
+        ("removal_of_protocol_22", removal),
+        ("restore_quote_and_lift", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+fn commands_of_obligations() -> [(&'static str, Command); 6] {
+    use crate::tests::obligations::{asking, attempt};
+    let reply = ReplyId::parse("r").unwrap();
+    let taking_turn = Write { messages: vec![text(5)], takes_turn: true, ..Write::default() };
+    let versions = vec![RestoredVersion::Change(ChangeKind::Queue(QueueChange::Due))];
+    [
+        ("write_with_due", command(Action::Write(Box::new(asking())))),
+        ("write_that_takes_turn", command(Action::Write(Box::new(taking_turn)))),
+        ("begin_with_attempts", command(attempt(&reply, None, None))),
+        ("write_and_begin_with_lease", command(attempt(&reply, Some(asking()), Some(300)))),
+        ("expire_lease", command(Action::ExpireLease { begun: 300 })),
+        ("restore_due", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+fn restore_of_interrupted_calls() -> (&'static str, Command) {
+    let queued = Queued { number: 300, queued_at_ms: 7, request: None, event_id: None, message: text(5) };
+    let piece =
+        Restore { after: Some(300), queued: vec![queued], interrupted_upto: 200, ..Restore::default() };
+    ("restore_interrupted_calls", command(Action::Restore(piece)))
 }
 
 #[test]
-fn messages_and_replies_of_gemini_interactions_need_the_new_protocol() {
-    let reply = ReplyId::parse("r").unwrap();
-    for (end, protocol) in [
-        (r#","sent_as":"step""#, PROTOCOL_21),
-        (r#","created_at":1,"sent_as":"step_content""#, PROTOCOL_21),
-        (r#","sent_format":"gemini-interactions""#, PROTOCOL_21),
-        (r#","sent_format":"gemini","sent_as":"bare_parts""#, OLDEST_PROTOCOL),
-        (r#","note":",\"sent_as\":\"step""#, OLDEST_PROTOCOL),
-    ] {
-        let body = format!(r#""role":"user","parts":[],"metadata":{{}}{end}"#).into();
-        let messages = vec![text(5), crate::NewMessage { body, ..text(5) }];
-        let write = Action::Write(Box::new(Write { messages, ..written() }));
-        assert_eq!(write.required_protocol(), protocol, "{end}");
+fn only_the_new_commands_need_the_new_protocol() {
+    let new = redactions_of_protocol_22().into_iter().chain(commands_of_obligations());
+    let new = Vec::from_iter(new.chain([restore_of_interrupted_calls()]).map(|(name, _)| name));
+    for (name, command) in all_commands() {
+        let expected = if new.contains(&name) { crate::PROTOCOL_22 } else { OLDEST_PROTOCOL };
+        assert_eq!(command.required_protocol(), expected, "{name}");
     }
-    let Action::BeginReply(mut begin) = crate::tests::queue::beginning(&reply, None) else { unreachable!() };
-    begin.format = crate::GEMINI_INTERACTIONS.to_owned();
-    assert_eq!(Action::BeginReply(begin).required_protocol(), PROTOCOL_21);
 }
 
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
@@ -411,6 +432,9 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain([("retain_with_keys", command(retain(&["pinned", "plan"])))])
         .chain([("retain", command(retain(&[]))), ("cancel_retention", command(Action::Retain(None)))])
         .chain(commands_of_protocol_21())
+        .chain(redactions_of_protocol_22())
+        .chain(commands_of_obligations())
+        .chain([restore_of_interrupted_calls()])
         .collect()
 }
 

@@ -162,6 +162,8 @@ fn encodings_have_not_changed() {
     encodings.push(("annotated_conversation", annotated().encode()));
     let unanswered = super::queue::with_queue(Rules::Protocol15);
     encodings.push(("conversation_with_unanswered", unanswered.encode()));
+    let stages = super::obligations::in_each_stage();
+    encodings.extend(stages.iter().map(|(name, record)| (*name, record.encode())));
     let found: String = encodings.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(&path, &found).unwrap();
@@ -181,6 +183,9 @@ fn encodings_have_not_changed() {
     let with_keys = commands::with_retention(&["plan"]);
     assert_eq!(Conversation::decode(read("conversation_with_retention_keys")), Ok(with_keys));
     assert_eq!(Conversation::decode(read("conversation_with_unanswered")), Ok(unanswered));
+    for (name, record) in stages {
+        assert_eq!(Conversation::decode(read(name)), Ok(record));
+    }
     assert_eq!(Conversation::decode(read("annotated_conversation")), Ok(annotated()));
     assert_eq!(
         EventRun::decode(read("event_run")).map(Arc::new),
@@ -291,9 +296,9 @@ fn decoding_a_command_locates_its_bodies() {
 #[test]
 fn versions_and_ordinals_from_the_future_are_rejected() {
     let mut encoded = command(Action::Tombstone).encode().to_vec();
-    encoded[0] = 8;
+    encoded[0] = 9;
     let decoded = Command::decode(encoded.clone().into(), FrameLocation::default());
-    assert_eq!(decoded, Err(CodecError::UnknownVersion(8)));
+    assert_eq!(decoded, Err(CodecError::UnknownVersion(9)));
     encoded[0] = 1;
     *encoded.last_mut().unwrap() = 9;
     let decoded = Command::decode(encoded.into(), FrameLocation::default());

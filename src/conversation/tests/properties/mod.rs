@@ -11,9 +11,10 @@ use proptest::prelude::{ProptestConfig, proptest};
 use proptest::sample::select;
 
 use super::super::*;
-use super::generate::{Op, history};
+use super::generate::{Op, history, history_of_summaries};
 use super::model::{Model, ModelEvent, ModelItem};
 use super::{FIRST_VERSIONS, Harness, text, without_positions};
+use crate::messages::side::Side;
 
 /// Stands for the body of a request if one of its events was redacted.
 const ANY_BODY: u8 = u8::MAX;
@@ -101,6 +102,8 @@ impl Pair {
             }
             Op::Trim { archived, keep, upto } => self.trim(archived, keep, upto),
             Op::Redact { at } => self.redact(at),
+            Op::RedactQuote { at, of, is_stale } => self.redact_quote(at, of, is_stale),
+            Op::Rules(rules) => self.real.rules = rules,
             Op::Overflow { max_tokens } => self.overflow(max_tokens),
             Op::Tombstone => {
                 let expected = Outcome::Tombstoned { changed: !self.tombstoned };
@@ -157,15 +160,11 @@ impl Pair {
         message.body = Bytes::from_static(b"(erased)");
         message.hints = Hints::NONE;
         let placeholder = NewMessage { token_count: 0, ..message.clone() };
-        let may_be_task = message.role == RoleKind::User;
         let ends_summaries = at.is_multiple_of(2);
         let outcome = self.real.apply(Action::Redact { seq, placeholder, at_version: None, ends_summaries });
-        let ended = ends_summaries.then(|| self.model.end_summaries(seq, may_be_task));
+        let ended = ends_summaries.then(|| self.model.end_summaries(seq, self.real.rules));
         self.model.items.push(ModelItem::Redacted(seq));
-        // Windows of older versions change too, and so does what a repeated request must be like.
-        self.windows.iter_mut().for_each(|plan| plan.version = u64::MAX);
-        let with_it = self.keys.values_mut().filter(|(_, written)| written.seqs.contains(&seq));
-        with_it.for_each(|(body, _)| *body = ANY_BODY);
+        self.forget_body(seq);
         let version = self.model.version();
         let mut summaries = self.model.summaries_at(version);
         summaries.retain(|(from, to, said)| (*from..=*to).contains(&seq) && !said.is_empty());
@@ -173,6 +172,42 @@ impl Pair {
         let index = self.real.index;
         let version = self.outer(version);
         assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
+    }
+
+    /// Only the event's body changes.
+    fn redact_quote(&mut self, at: u64, of: u64, is_stale: bool) {
+        let last_seq = self.model.events.len() as u64;
+        let [seq, of_seq] = [at, of].map(|at| (at * (last_seq + 1)).div_ceil(1_000));
+        let at_version = self.outer(self.model.version());
+        let event = seq.checked_sub(1).and_then(|index| self.model.events.get(index as usize));
+        let read =
+            event.filter(|_| !is_stale).map_or(&b"(an older body)"[..], |event| &event.message.body[..]);
+        let replaced = (read.len() as u32, crc32c::crc32c(read));
+        let body = Bytes::from(format!("(without quotes at {at_version})"));
+        let quote = RedactQuote { seq, of_seq, at_version, replaced, body: body.clone() };
+        let outcome = self.real.apply(Action::RedactQuote(quote));
+        if ![seq, of_seq].iter().all(|seq| (1..=last_seq).contains(seq)) {
+            return assert!(
+                matches!(outcome, Outcome::Rejected(Rejection::InvalidRange { .. })),
+                "{outcome:?}"
+            );
+        }
+        if is_stale {
+            let conflict = Rejection::Conflict { expected: at_version, current: at_version };
+            return assert_eq!(outcome, Outcome::Rejected(conflict));
+        }
+        self.model.events[seq as usize - 1].message.body = body;
+        let summaries = self.model.end_summaries(seq, self.real.rules);
+        self.model.items.push(ModelItem::RedactedQuote { seq, of_seq });
+        self.forget_body(seq);
+        assert_eq!(outcome, Outcome::Redacted { index: self.real.index, version: at_version + 1, summaries });
+    }
+
+    /// A new body changes the windows of older versions too, and what a repeated request must be like.
+    fn forget_body(&mut self, seq: u64) {
+        self.windows.iter_mut().for_each(|plan| plan.version = u64::MAX);
+        let with_it = self.keys.values_mut().filter(|(_, written)| written.seqs.contains(&seq));
+        with_it.for_each(|(body, _)| *body = ANY_BODY);
     }
 
     fn put(
@@ -417,7 +452,7 @@ impl Pair {
             ModelItem::Compaction { from: f, to: t, .. } | ModelItem::Rewound { from: f, to: t } => {
                 f <= to && from <= t
             }
-            ModelItem::Redacted(seq) => (from..=to).contains(&seq),
+            ModelItem::Redacted(seq) | ModelItem::RedactedQuote { seq, .. } => (from..=to).contains(&seq),
             _ => false,
         });
         let mut cut = self.model.summaries_at(self.model.version());
@@ -441,9 +476,20 @@ impl Pair {
         } else {
             let from = widening.iter().map(|(f, ..)| *f).chain([from]).min().unwrap();
             let to = widening.iter().map(|(_, t, _)| *t).chain([to]).max().unwrap();
+            if replacement.is_empty() && self.real.rules >= Rules::Protocol22 && self.is_task_of_summary(to) {
+                self.model.items.push(ModelItem::LiftedSummaries { from: to + 1 });
+            }
             self.model.items.push(ModelItem::Compaction { from, to, replacement });
             assert_eq!(outcome, Outcome::Compacted { version: self.outer(self.model.version()) });
         }
+    }
+
+    /// Whether a summary begins directly after this event, and the user speaks in it. The model does not know
+    /// who speaks.
+    fn is_task_of_summary(&self, seq: u64) -> bool {
+        let summaries = self.model.summaries_at(self.model.version());
+        summaries.iter().any(|(from, _, said)| *from == seq + 1 && !said.is_empty())
+            && self.real.log().events().get(seq).unwrap().side() == Some(Side::User)
     }
 
     /// Trimming must follow its rules whatever is asked for. The model does not know trimming, so all reads
@@ -468,7 +514,8 @@ impl Pair {
         assert!(frontier <= upto.min(archived_seq).min(last_seq.saturating_sub(keep)));
         let window = self.check_window(version, None);
         let shown = |message: &&PlannedMessage| message.to_seq.is_some() || message.seq > before;
-        assert!(window.messages.iter().filter(shown).all(|message| message.location.is_local()));
+        let with_body = window.messages.iter().filter(|message| message.edit != Edit::Marker);
+        assert!(with_body.filter(shown).all(|message| message.location.is_local()));
     }
 
     /// Checks the current state and the current window.
@@ -503,6 +550,19 @@ proptest! {
     #[test]
     fn agrees_with_the_naive_model(first_version in select(&FIRST_VERSIONS[..]), ops in history()) {
         let mut pair = Pair::new(first_version);
+        for op in ops {
+            pair.run(op);
+        }
+        pair.check_history();
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+
+    #[test]
+    fn removals_and_redactions_reach_the_summaries_of_the_model(ops in history_of_summaries()) {
+        let mut pair = Pair::new(FIRST_VERSIONS[1]);
         for op in ops {
             pair.run(op);
         }

@@ -302,13 +302,15 @@ impl Pair {
                     (ModelItem::Rewound { from, to }, StreamedVersion::Rewound { from_seq, to_seq, .. }) => {
                         (*from, *to) == (from_seq, to_seq)
                     }
-                    (ModelItem::Redacted(redacted), StreamedVersion::Redacted { seq, .. }) => {
-                        *redacted == seq
-                    }
+                    (
+                        ModelItem::Redacted(redacted) | ModelItem::RedactedQuote { of_seq: redacted, .. },
+                        StreamedVersion::Redacted { seq, .. },
+                    ) => *redacted == seq,
                     (
                         ModelItem::Settings(_)
                         | ModelItem::Metadata
                         | ModelItem::EndedSummary
+                        | ModelItem::LiftedSummaries { .. }
                         | ModelItem::Overflow(_),
                         StreamedVersion::Settings { .. },
                     )

@@ -14,11 +14,13 @@
 
 mod backlog;
 mod check;
+mod unanswered;
 
 use serde::{Deserialize, Serialize};
 
 use self::backlog::{Backlog, Boundary, End, Totals};
 pub use self::check::{Harm, SummaryDraft, check_summary};
+pub use self::unanswered::summary_end;
 use super::planner::{Planned, Planner};
 use super::view::View;
 use super::{PlanError, ReasoningRule, WindowQuery};
@@ -52,6 +54,9 @@ pub struct CompactionQuery {
     pub reserved_tokens: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reasoning: Option<ReasoningRule>,
+    /// See [`WindowQuery::messages_only`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub messages_only: bool,
 }
 
 /// The next summary to write.
@@ -110,8 +115,9 @@ pub fn plan_compaction(
     query: &CompactionQuery,
 ) -> Result<Option<CompactionPlan>, PlanError> {
     let view = View::current(Log::new(conversation, id, history));
-    let CompactionQuery { budget_tokens, reserved_tokens, reasoning, .. } = *query;
-    let window = WindowQuery { budget_tokens, reserved_tokens, reasoning, ..WindowQuery::default() };
+    let CompactionQuery { budget_tokens, reserved_tokens, reasoning, messages_only, .. } = *query;
+    let window =
+        WindowQuery { budget_tokens, reserved_tokens, reasoning, messages_only, ..WindowQuery::default() };
     let planner = Planner::new(&view, window, u64::MAX)?;
     let window = planner.plan()?;
     let Some(compactor) = Compactor::new(&planner, &window, query) else { return Ok(None) };

@@ -88,10 +88,14 @@ impl<'a> Reader<'a> {
             };
             let block = match id {
                 Some(id) if is_served => Block::Served(Served::ToolResult(id)),
-                id => Block::ToolResult(ToolResult {
-                    name: Some(name.clone()),
-                    ..ToolResult::new(id, result.clone(), failed)
-                }),
+                id => {
+                    let mut result = ToolResult::new(id, result.clone(), failed);
+                    result.name = Some(name.clone());
+                    if !is_native {
+                        self.unwrap_mcp_result(&mut result);
+                    }
+                    Block::ToolResult(result)
+                }
             };
             add(block, &|| {
                 let options =

@@ -65,20 +65,22 @@ fn is_result(chunk: &str) -> bool {
 }
 
 /// What stays of the chunks that a new attempt replaces: the calls that have a result, as a finished step.
-/// The reasoning before them stays too, because providers reject a call without it.
-pub(crate) fn surviving_chunks<'c>(replaced: &[&'c str]) -> Vec<&'c str> {
+/// The reasoning before them stays too, because providers reject a call without it. With `keeps_started`, so
+/// do the calls whose tool may be running.
+pub(crate) fn surviving_chunks<'c>(replaced: &[&'c str], keeps_started: bool) -> Vec<&'c str> {
     let call_of = |chunk: &'c str| field(chunk, &["toolCallId"]);
-    let with_result: BTreeSet<&str> =
-        replaced.iter().filter(|chunk| is_result(chunk)).filter_map(|chunk| call_of(chunk)).collect();
-    let has_result = |chunk: &'c str| call_of(chunk).is_some_and(|id| with_result.contains(id));
+    let keeps_call = |chunk: &str| is_result(chunk) || keeps_started && kind(chunk) == "tool-input-available";
+    let calls: BTreeSet<&str> =
+        replaced.iter().filter(|chunk| keeps_call(chunk)).filter_map(|chunk| call_of(chunk)).collect();
+    let is_of_kept_call = |chunk: &'c str| call_of(chunk).is_some_and(|id| calls.contains(id));
     let last_call =
-        replaced.iter().rposition(|chunk| kind(chunk) == "tool-input-available" && has_result(chunk));
+        replaced.iter().rposition(|chunk| kind(chunk) == "tool-input-available" && is_of_kept_call(chunk));
     let stays = |(at, chunk): &(usize, &'c str)| match &*kind(chunk) {
         "start" | "tool-approval-response" => true,
         "start-step" | "reasoning-start" | "reasoning-delta" => Some(*at) < last_call,
         // Keep every `reasoning-end`, which carries the signature and may arrive after the call.
         "reasoning-end" => last_call.is_some(),
-        tool => tool.starts_with("tool-") && has_result(chunk),
+        tool => tool.starts_with("tool-") && is_of_kept_call(chunk),
     };
     let kept = replaced.iter().copied().enumerate().filter(stays).map(|(_, chunk)| chunk);
     kept.chain([r#"{"type":"finish-step"}"#]).collect()

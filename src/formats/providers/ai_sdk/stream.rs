@@ -10,7 +10,7 @@ use crate::json::{fields_of, get_field, items};
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::Cue;
-use crate::reply::draft::{PartialJson, field, is_full, kind};
+use crate::reply::draft::{PartialJson, field, fields, is_full, kind};
 use crate::reply::report::{Finish, Report};
 
 pub(super) const STREAM: Stream =
@@ -213,7 +213,8 @@ impl<'c> Reply<'c> {
 
     /// `None` if there are too many parts.
     fn add_words(&mut self, kind: &'static str, event: &str, chunk: &'c str) -> Option<()> {
-        let id = field(chunk, &["id"]).unwrap_or_default();
+        let [id, delta] = fields(chunk, ["id", "delta"]);
+        let id = id.unwrap_or_default();
         let at = self.position(kind, id).filter(|_| !event.ends_with("-start")).or_else(|| {
             let mut part = PartialJson::Json(format!(r#"{{"type":"{kind}","text":"","state":"streaming"}}"#));
             part.copy(chunk, if kind == "reasoning" { &["id"] } else { &[] });
@@ -221,7 +222,7 @@ impl<'c> Reply<'c> {
         })?;
         let part = &mut self.parts[at];
         part.copy(chunk, &["providerMetadata", "citations"]);
-        if let Some(text) = field(chunk, &["delta"]).filter(|text| text.starts_with('"')) {
+        if let Some(text) = delta.filter(|text| text.starts_with('"')) {
             part.at("text").append(text);
         }
         if event.ends_with("-end") {

@@ -117,6 +117,11 @@ fn check_calls(before: &[&Value], blocks: &[&Value], faults: &mut Faults) {
     );
     for result in blocks.iter().filter(is_result) {
         let Some(call) = before.iter().find(|call| call["id"] == result["tool_use_id"]) else { continue };
+        let is_marked = [call, result].iter().any(|block| count(block, "cache_control") > 0);
+        faults.check(
+            !is_marked || text(&call["caller"], "tool_id").is_empty(),
+            "cache_control cannot be set on a call from code, or on its result",
+        );
         faults.check(call["toolset_name"] == result["toolset_name"], "a result must echo toolset_name");
         let manages_tabs = call["toolset_name"] == "browser"
             && matches!(text(call, "name"), "new_tab" | "switch_tab" | "close_tab" | "list_tabs");

@@ -7,7 +7,7 @@ use crate::json::fields_of;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
-use crate::reply::draft::{PartialJson, field, given, index, is_full, kind};
+use crate::reply::draft::{PartialJson, as_index, field, fields, given, is_full, kind};
 use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
@@ -52,11 +52,13 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut incomplete = 0;
     for chunk in response.chunks {
         let get = |name| field(chunk, &[name]).filter(|json| json.starts_with('{')).unwrap_or("{}");
-        let at = (incomplete, index(chunk, "index"));
+        let [index, delta] = fields(chunk, ["index", "delta"]);
+        let delta = delta.filter(|json| json.starts_with('{')).unwrap_or("{}");
+        let at = (incomplete, as_index(index));
         match &*kind(chunk) {
             "message_start" => message = PartialJson::of(get("message")),
             "message_delta" => {
-                fields_of(get("delta")).for_each(|field| message.set(&field.name, field.value));
+                fields_of(delta).for_each(|field| message.set(&field.name, field.value));
                 given(get("usage")).for_each(|(name, value)| message.at("usage").set(&name, value));
                 message.copy(chunk, &["context_management", "input_transformations"]);
             }
@@ -66,7 +68,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
                 message.copy(field(get("content_block"), &["to"]).unwrap_or_default(), &["model"]);
                 blocks.insert(at, Block { draft: PartialJson::of(get("content_block")), ..Block::default() });
             }
-            "content_block_delta" => blocks.entry(at).or_default().add(get("delta")),
+            "content_block_delta" => blocks.entry(at).or_default().add(delta),
             "content_block_stop" => {
                 let block = blocks.entry(at).or_default();
                 block.has_stopped = true;

@@ -77,6 +77,8 @@ fn check_part(part: &Value, faults: &mut Faults) {
     );
     let response = &part["functionResponse"];
     faults.check(response.is_null() || response["response"].is_object(), "response: must be an object");
+    let has_reference = response["response"].to_string().contains(r#""$ref":"#);
+    faults.check(!has_reference || response["parts"].is_array(), "the referenced name does not match a file");
 }
 
 /// In the current turn, the first call of each message must be signed. The turn begins with the user's last

@@ -1,11 +1,10 @@
-//! The files that the Interactions API reads, according to the types of Google's SDKs.
+//! The files that the Interactions API reads, according to the types of Google's SDKs and to recorded calls.
 
 use crate::request::media::{Kind, Media};
 
-/// Its images besides the common ones.
-const MORE_IMAGES: [&str; 4] = ["image/heic", "image/heif", "image/bmp", "image/tiff"];
-/// How the media types of its documents begin, other than those of text.
-const DOCUMENTS: [&str; 6] = [
+/// How the media types of its documents begin.
+const DOCUMENTS: [&str; 7] = [
+    "text/csv",
     "application/pdf",
     "application/msword",
     "application/vnd.ms-excel",
@@ -18,8 +17,10 @@ const DOCUMENTS: [&str; 6] = [
 pub(crate) fn rejects(media: &Media<'_>) -> bool {
     match media.kind {
         _ if media.mime.is_empty() => media.bytes() > 0,
-        Kind::Image => !media.is_common_image() && !MORE_IMAGES.contains(&&*media.mime),
-        Kind::Document => !media.is_text() && !DOCUMENTS.iter().any(|start| media.mime.starts_with(start)),
+        Kind::Image => !media.is_image_for_gemini(),
+        // Vertex AI rejects other files of text. They are sent as text instead, which a link cannot be.
+        Kind::Document if media.is_text() && media.bytes() == 0 => false,
+        Kind::Document => !DOCUMENTS.iter().any(|start| media.mime.starts_with(start)),
         Kind::Audio | Kind::Video => false,
     }
 }

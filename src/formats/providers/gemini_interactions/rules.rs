@@ -1,5 +1,5 @@
 //! Rules of Gemini's Interactions API without stored state. Its reference omits most of them, so they come
-//! from public reports of its errors.
+//! from recorded calls and public reports of its errors.
 
 use std::collections::BTreeSet;
 
@@ -47,8 +47,8 @@ fn check_model_turn(turn: &[Value], faults: &mut Faults) {
             || list(step, "content").iter().any(|content| content["type"] == "image")
     };
     faults.check(
-        turn[0]["type"] == "thought" || !turn.iter().any(needs_thought),
-        "model turns must start with a thought block",
+        !is_blank(&turn[0]["signature"]) || !turn.iter().any(needs_thought),
+        "model turns must start with a signed step",
     );
     let ids = |suffix: &str, field: &str| -> Vec<&str> {
         let is_built_in = |kind: &str| kind.strip_suffix(suffix).is_some_and(|tool| tool != "function");
@@ -61,6 +61,8 @@ fn check_model_turn(turn: &[Value], faults: &mut Faults) {
 }
 
 fn check_step(step: &Value, faults: &mut Faults) {
+    let has_reference = step["result"].is_object() && step["result"].to_string().contains(r#""$ref":"#);
+    faults.check(!has_reference, "the referenced name in a result does not match a file");
     let fields: &[&str] = match text(step, "type") {
         "user_input" | "model_output" => {
             faults.check(!list(step, "content").is_empty(), "content: must not be empty");
@@ -74,14 +76,14 @@ fn check_step(step: &Value, faults: &mut Faults) {
         "function_call" => {
             let is_valid = step["arguments"].is_object() && !is_blank(&step["name"]);
             faults.check(is_valid, "a call must have a name, and an object as its arguments");
-            &["type", "id", "name", "arguments"]
+            &["type", "id", "name", "arguments", "signature"]
         }
         "function_result" => {
             let result = &step["result"];
             let is_valid = result.is_object() || !is_blank(result) || !list(step, "result").is_empty();
             faults.check(is_valid, "result: must be a text, an object or a list of content");
             list(step, "result").iter().for_each(|content| check_content(content, faults));
-            &["type", "call_id", "name", "result", "is_error"]
+            &["type", "call_id", "name", "result", "is_error", "signature"]
         }
         kind => return faults.check(!kind.is_empty() && step["role"].is_null(), "a step must have a type"),
     };
@@ -100,7 +102,8 @@ fn check_content(content: &Value, faults: &mut Faults) {
             let is_inline = content["data"].is_string() && !mime.is_empty();
             faults.check(is_inline != content["uri"].is_string(), "a file needs data and a type, or a uri");
             let is_unsupported = ["svg", "zip", "octet-stream"].iter().any(|name| mime.contains(name));
-            faults.check(!is_unsupported, "unsupported MIME type");
+            let is_text_file = is_inline && mime.starts_with("text/") && mime != "text/csv";
+            faults.check(!is_unsupported && !is_text_file, "unsupported MIME type");
         }
         _ => faults.add("unknown type of content"),
     }

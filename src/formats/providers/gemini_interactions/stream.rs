@@ -2,6 +2,9 @@
 //!
 //! A step begins with `step.start`, grows by `step.delta` and ends with `step.stop`. The events name it by
 //! its `index`. A thought's signature is its last delta.
+//!
+//! A long response has *checkpoints*. If the connection ends at one, Google's SDK resumes there, and the
+//! stream goes on with another `interaction.created`. The indices then begin again.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -28,11 +31,13 @@ fn status(chunk: &str) -> Option<&str> {
 }
 
 fn cue(chunk: &str) -> Cue<'_> {
+    let has_token = || !inner(field(chunk, &["continuation_token"]).unwrap_or_default()).is_empty();
     let (effect, progress) = match event(chunk) {
         "interaction.created" => (Effect::Start, None),
         "step.start" | "step.delta" | "step.stop" => (Effect::Output, None),
         _ if status(chunk) == Some(r#""failed""#) => (Effect::Nothing, Some(Progress::Failed)),
         "interaction.completed" => (Effect::Nothing, Some(Progress::Complete)),
+        "interaction.status_update" if has_token() => (Effect::Checkpoint, None),
         _ => (Effect::Nothing, field(chunk, &["error"]).map(|_| Progress::Failed)),
     };
     Cue { effect, progress, ..Cue::default() }
@@ -65,6 +70,9 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         let event = event(chunk);
         let at = index(chunk, "index");
         let is_text = || text_delta(chunk).is_some();
+        if event == "interaction.created" {
+            positions.clear();
+        }
         let begun = match event {
             "step.start" => field(chunk, &["step"]).map(PartialJson::of),
             // The stream was resumed after the step's first event, or has no room for that step.

@@ -58,12 +58,15 @@ fn begin_content(out: &mut Out, speaker: Speaker) {
     entry(out, &["{\"type\":\"", type_of_content(speaker), "\",\"content\":["]);
 }
 
-/// A turn of the model must begin with a signed thought, unless it has only text. Another model's turn has
-/// none, and an image model may write a text first. A call from `generateContent` brings its own signature.
+/// A turn of the model must begin with a signed step, unless it has only text. That is a thought, or the call
+/// of one of Google's own tools. Another model's turn has none, and an image model may write a text first. A
+/// call from `generateContent` brings its own signature.
 fn write_missing_thought(out: &mut Out, turns: &[Turn<'_>]) {
-    let is_thought = |piece: Cow<'_, MessagePart<'_>>| matches!(piece.block, Block::Thought(_));
+    let is_signed = |piece: Cow<'_, MessagePart<'_>>| {
+        piece.native().and_then(|step| get_field(step, "signature")).is_some_and(|it| !is_blank(it))
+    };
     let needs_thought = pieces(turns).any(|piece| !matches!(piece.block, Block::Text(_) | Block::Opaque));
-    if needs_thought && !pieces(turns).next().is_some_and(is_thought) {
+    if needs_thought && !pieces(turns).next().is_some_and(is_signed) {
         let of_call = pieces(turns).find_map(|piece| match &piece.block {
             Block::Call(call) => call.signature,
             _ => None,

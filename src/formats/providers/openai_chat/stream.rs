@@ -12,7 +12,7 @@ use crate::json::items;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
-use crate::reply::draft::{PartialJson, concatenated, field, given, index, is_full, kind};
+use crate::reply::draft::{PartialJson, as_index, concatenated, field, fields, given, is_full, kind};
 use crate::reply::report::{Finish, Report, Usage, count};
 use crate::reply::sources::Source;
 
@@ -22,39 +22,44 @@ pub(super) const STREAM: Stream =
 /// Objects that are nested deeper are replaced, not merged.
 const DEPTH_MAX: usize = 4;
 
-fn choice(chunk: &str) -> Option<&str> {
-    first_of(field(chunk, &["choices"])?)
+/// The first choice of a chunk. Each field is JSON.
+#[derive(Default)]
+struct Choice<'c> {
+    delta: &'c str,
+    reason: Option<&'c str>,
+    /// The reason that the provider has given to a gateway.
+    native_reason: Option<&'c str>,
 }
 
-fn first_of(choices: &str) -> Option<&str> {
-    items(choices).find(|choice| index(choice, "index") == 0)
+impl<'c> Choice<'c> {
+    fn first_of(choices: &'c str) -> Option<Choice<'c>> {
+        items(choices).find_map(|choice| {
+            let [index, delta, reason, native_reason] =
+                fields(choice, ["index", "delta", "finish_reason", "native_finish_reason"]);
+            let reason = reason.filter(|reason| !is_empty(reason));
+            (as_index(index) == 0).then(|| Choice { delta: delta.unwrap_or_default(), reason, native_reason })
+        })
+    }
 }
 
 fn cue(chunk: &str) -> Cue<'_> {
     let mut cue = Cue::default();
-    let mut choice = "";
+    let mut choice = Choice::default();
     let mut has_failed = false;
     let mut has_output = false;
     for (name, value) in given(chunk) {
         match &*name {
             "id" => cue.id = Some(value),
-            "choices" => choice = first_of(value).unwrap_or_default(),
+            "choices" => choice = Choice::first_of(value).unwrap_or_default(),
             "usage" => cue.looks_final = !is_empty(value) && count(value, "completion_tokens") != Some(0),
             "error" => has_failed = true,
             "object" => has_failed |= value == r#""error""#,
             _ => {}
         }
     }
-    let mut delta = "";
-    for (name, value) in given(choice) {
-        match (&*name, value) {
-            ("delta", _) => delta = value,
-            ("finish_reason", r#""error""#) => has_failed = true,
-            ("finish_reason", _) if !is_empty(value) => cue.progress = Some(Progress::Complete),
-            _ => {}
-        }
-    }
-    for (name, value) in given(delta).filter(|(_, value)| !is_empty(value)) {
+    has_failed |= choice.reason == Some(r#""error""#);
+    cue.progress = choice.reason.map(|_| Progress::Complete);
+    for (name, value) in given(choice.delta).filter(|(_, value)| !is_empty(value)) {
         match &*name {
             "role" => cue.has_role = true,
             // OpenAI ends audio output with a chunk that has `expires_at`, and sends no finish reason.
@@ -71,18 +76,17 @@ fn cue(chunk: &str) -> Cue<'_> {
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
-    let delta = field(choice(chunk)?, &["delta"])?;
-    let content = field(delta, &["content"]).unwrap_or_default();
+    let choice = Choice::first_of(field(chunk, &["choices"])?)?;
+    let [content, refusal] = fields(choice.delta, ["content", "refusal"]);
+    let content = content.unwrap_or_default();
     let listed = items(content).filter(|part| kind(part) == "text").filter_map(|part| field(part, &["text"]));
-    Some(concatenated([content].into_iter().chain(listed).chain(field(delta, &["refusal"]))))
+    Some(concatenated([content].into_iter().chain(listed).chain(refusal)))
 }
 
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut reply =
         Reply { message: PartialJson::of(r#"{"role":"assistant","content":null}"#), ..Reply::default() };
-    response.chunks.iter().filter_map(|chunk| choice(chunk)).for_each(|choice| reply.add_choice(choice));
-    report.set_reason(reply.reason);
-    describe(response.chunks, report);
+    reply.add_chunks(response.chunks, report);
 
     let ending = report.finish_reason;
     // A natural finish reason confirms that the calls are complete, even if the model has written invalid
@@ -122,31 +126,6 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     vec![message]
 }
 
-/// Records the fields of the chunks other than their choices.
-fn describe(chunks: &[&str], report: &mut Report) {
-    let mut model = None;
-    let mut counts = None;
-    let mut results = None;
-    let mut urls = None;
-    for (name, value) in chunks.iter().flat_map(|chunk| given(chunk)).filter(|(_, value)| !is_empty(value)) {
-        match &*name {
-            "model" => model = Some(value),
-            "usage" => counts = Some(value),
-            "x_groq" => counts = counts.or(field(value, &["usage"])),
-            // Perplexity repeats both lists in every chunk. Its text cites their entries by position, as in
-            // `[2]`.
-            "search_results" => results = Some(value),
-            "citations" => urls = Some(value),
-            _ => {}
-        }
-    }
-    report.set_model(model);
-    report.usage = counts.map(Usage::read);
-    items(results.or(urls).unwrap_or_default())
-        .filter_map(Source::read)
-        .for_each(|it| report.sources.list(it));
-}
-
 #[derive(Default)]
 struct Reply<'c> {
     message: PartialJson,
@@ -162,14 +141,42 @@ struct Reply<'c> {
 }
 
 impl<'c> Reply<'c> {
-    fn add_choice(&mut self, choice: &'c str) {
-        let reason = field(choice, &["finish_reason"]).filter(|reason| !is_empty(reason));
+    /// Adds the choices of the chunks, and records their other fields.
+    fn add_chunks(&mut self, chunks: &[&'c str], report: &mut Report) {
+        let mut model = None;
+        let mut counts = None;
+        let mut results = None;
+        let mut urls = None;
+        for (name, value) in
+            chunks.iter().flat_map(|chunk| given(chunk)).filter(|(_, value)| !is_empty(value))
+        {
+            match &*name {
+                "choices" => Choice::first_of(value).into_iter().for_each(|choice| self.add_choice(&choice)),
+                "model" => model = Some(value),
+                "usage" => counts = Some(value),
+                "x_groq" => counts = counts.or(field(value, &["usage"])),
+                // Perplexity repeats both lists in every chunk. Its text cites their entries by position, as
+                // in `[2]`.
+                "search_results" => results = Some(value),
+                "citations" => urls = Some(value),
+                _ => {}
+            }
+        }
+        report.set_reason(self.reason);
+        report.set_model(model);
+        report.usage = counts.map(Usage::read);
+        items(results.or(urls).unwrap_or_default())
+            .filter_map(Source::read)
+            .for_each(|it| report.sources.list(it));
+    }
+
+    fn add_choice(&mut self, &Choice { delta, reason, native_reason }: &Choice<'c>) {
         // Gateways may report a token limit as `tool_calls`, or follow it with a `stop` of their own.
         let is_cut = |reason: &&str| Finish::of(reason) == Finish::Length;
-        let native = reason.and_then(|_| field(choice, &["native_finish_reason"])).filter(is_cut);
+        let native = reason.and(native_reason).filter(is_cut);
         let reason = reason.filter(is_cut).or(native).or(reason);
         let is_open = self.reason.is_none_or(|reason| Finish::of(reason).is_natural());
-        for (name, value) in given(field(choice, &["delta"]).unwrap_or_default()) {
+        for (name, value) in given(delta) {
             if name != "tool_calls" {
                 self.add(&name, value);
             } else if !is_empty(value) {

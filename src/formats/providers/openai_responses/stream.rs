@@ -14,7 +14,7 @@ use crate::json::items;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
-use crate::reply::draft::{PartialJson, field, index, is_full, kind};
+use crate::reply::draft::{PartialJson, as_index, field, fields, is_full, kind};
 use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
@@ -45,6 +45,37 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     if is_text { field(chunk, &["delta"]).map(Cow::Borrowed) } else { None }
 }
 
+/// A chunk, with the JSON of the fields that assembly reads.
+struct Event<'c> {
+    chunk: &'c str,
+    kind: Cow<'c, str>,
+    output_index: usize,
+    content_index: usize,
+    item: Option<&'c str>,
+    part: Option<&'c str>,
+    delta: Option<&'c str>,
+    annotation: Option<&'c str>,
+    response: Option<&'c str>,
+}
+
+impl<'c> Event<'c> {
+    fn read(chunk: &'c str) -> Event<'c> {
+        let names = ["output_index", "content_index", "item", "part", "delta", "annotation", "response"];
+        let [output_index, content_index, item, part, delta, annotation, response] = fields(chunk, names);
+        Event {
+            chunk,
+            kind: kind(chunk),
+            output_index: as_index(output_index),
+            content_index: as_index(content_index),
+            item,
+            part,
+            delta,
+            annotation,
+            response,
+        }
+    }
+}
+
 #[derive(Default)]
 struct Item {
     draft: PartialJson,
@@ -62,14 +93,15 @@ struct Output(BTreeMap<(usize, usize), Item>);
 
 impl Output {
     /// The item that an event changes. `None` if there is no room for it, or the event does not matter.
-    fn item(&mut self, event: &str, chunk: &str) -> Option<&mut Item> {
-        let whole = field(chunk, &["item"]).filter(|_| event.starts_with("response.output_item."));
-        let is_of_message = match field(chunk, &["part"]) {
-            Some(part) => event.starts_with("response.content_part.") && kind(part) != "reasoning_text",
-            None => event.starts_with("response.output_text.") || event.starts_with("response.refusal."),
+    fn item(&mut self, event: &Event<'_>) -> Option<&mut Item> {
+        let is_of = |prefix| event.kind.starts_with(prefix);
+        let whole = event.item.filter(|_| is_of("response.output_item."));
+        let is_of_message = match event.part {
+            Some(part) => is_of("response.content_part.") && kind(part) != "reasoning_text",
+            None => is_of("response.output_text.") || is_of("response.refusal."),
         };
         let wanted = whole.map(kind).or(is_of_message.then_some("message".into()))?;
-        let at = index(chunk, "output_index");
+        let at = event.output_index;
         let newest = self.0.range((at, 0)..=(at, usize::MAX)).rev().take(SAME_INDEX_MAX);
         let mut alike = newest.filter(|(_, item)| item.kind == wanted);
         let call_id = whole.and_then(|whole| field(whole, &["call_id"]));
@@ -80,10 +112,10 @@ impl Output {
                 let same = alike.clone().find(|(_, item)| id.is_some() && item.id.as_deref() == id);
                 let oldest_open = || alike.clone().filter(|(_, item)| !item.is_done).last();
                 let repeated = || alike.clone().next().filter(|_| call_id.is_none());
-                if event.ends_with("done") { same.or_else(oldest_open).or_else(repeated) } else { same }
+                if event.kind.ends_with("done") { same.or_else(oldest_open).or_else(repeated) } else { same }
             }
         };
-        let has_room = || !is_full(self.0.len(), || text_delta(chunk).is_some());
+        let has_room = || !is_full(self.0.len(), || text_delta(event.chunk).is_some());
         let key = found.map(|(key, _)| *key).or_else(|| has_room().then_some((at, self.0.len())))?;
         let new = || Item { kind: wanted.into(), id: id.map(String::from), ..Item::default() };
         Some(self.0.entry(key).or_insert_with(new))
@@ -110,15 +142,15 @@ impl Output {
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut output = Output::default();
     for chunk in response.chunks {
-        let event = kind(chunk);
-        if let Some(item) = output.item(&event, chunk) {
-            item.add(&event, chunk);
+        let event = Event::read(chunk);
+        if let Some(item) = output.item(&event) {
+            item.add(&event);
         }
-        let Some(whole) = field(chunk, &["response"]) else { continue };
-        describe(&event, whole, report);
+        let Some(whole) = event.response else { continue };
+        describe(&event.kind, whole, report);
         let mut all = items(field(whole, &["output"]).unwrap_or_default()).peekable();
         // Some servers send an empty `output` in the last event.
-        if matches!(&*event, "response.completed" | "response.incomplete") && all.peek().is_some() {
+        if matches!(&*event.kind, "response.completed" | "response.incomplete") && all.peek().is_some() {
             output.replace(all);
         }
     }
@@ -159,38 +191,37 @@ fn is_unsigned(item: &PartialJson) -> bool {
 }
 
 impl Item {
-    fn add(&mut self, event: &str, chunk: &str) {
-        let get = |name| field(chunk, &[name]);
-        match (event, get("item"), get("part"), get("delta"), get("annotation")) {
+    fn add(&mut self, event: &Event<'_>) {
+        match (&*event.kind, event.item, event.part, event.delta, event.annotation) {
             ("response.output_item.added" | "response.output_item.done", Some(item), ..) => {
                 self.draft = PartialJson::of(item);
-                self.is_done = event.ends_with("done");
+                self.is_done = event.kind.ends_with("done");
             }
             _ if self.is_done => {}
             ("response.content_part.added" | "response.content_part.done", _, Some(part), ..) => {
-                *self.part(chunk, TEXT) = PartialJson::of(part);
+                *self.part(event, TEXT) = PartialJson::of(part);
             }
             ("response.output_text.delta", _, _, Some(text), _) => {
-                self.part(chunk, TEXT).at("text").append(text);
+                self.part(event, TEXT).at("text").append(text);
                 self.has_deltas |= !is_empty(text);
             }
             ("response.refusal.delta", _, _, Some(text), _) => {
-                self.part(chunk, REFUSAL).at("refusal").append(text);
+                self.part(event, REFUSAL).at("refusal").append(text);
                 self.has_deltas |= !is_empty(text);
             }
             ("response.output_text.annotation.added", .., Some(annotation)) => {
-                self.part(chunk, TEXT).at("annotations").push(annotation);
+                self.part(event, TEXT).at("annotations").push(annotation);
             }
             _ => {}
         }
     }
 
     /// The part that an event is about. It is `empty` if no event has announced it.
-    fn part(&mut self, chunk: &str, empty: &str) -> &mut PartialJson {
+    fn part(&mut self, event: &Event<'_>, empty: &str) -> &mut PartialJson {
         if self.draft.is_absent() {
             self.draft = PartialJson::of(MESSAGE);
         }
-        let part = self.draft.at("content").item(index(chunk, "content_index"));
+        let part = self.draft.at("content").item(event.content_index);
         if part.is_absent() {
             *part = PartialJson::of(empty);
         }

@@ -126,3 +126,32 @@ fn a_merged_stream_of_the_ai_sdk_is_no_new_attempt() {
         );
     }
 }
+
+#[test]
+fn a_stream_that_is_resumed_at_a_checkpoint_keeps_its_beginning() {
+    const FORMAT: ReplyFormat = ReplyFormat::Of(Format::GeminiInteractions);
+    // `+` begins a response, `*` is a checkpoint, and `.` the end.
+    let chunk = |word: &str| match word {
+        "+" => json!({"event_type": "interaction.created", "interaction": {}}).to_string(),
+        "*" => json!({"event_type": "interaction.status_update", "continuation_token": "AAAA"}).to_string(),
+        "." => {
+            json!({"event_type": "interaction.completed", "interaction": {"status": "completed"}}).to_string()
+        }
+        "!restart" => word.to_owned(),
+        text => json!({"event_type": "step.delta", "index": 0, "delta": {"type": "text", "text": text}})
+            .to_string(),
+    };
+    for (words, expected) in [
+        ("+ 1 * + 2 .", "12"),
+        ("+ 1 * + + 2 * + 3 .", "123"),
+        ("+ x + 1 .", "1"),
+        // The SDK does not resume after more output, so these are new attempts.
+        ("+ x * y + 1 .", "1"),
+        ("+ x * + y + 1 .", "1"),
+        ("+ x * !restart + 1 .", "1"),
+    ] {
+        let chunks = Vec::from_iter(words.split(' ').map(chunk));
+        assert_eq!(texts(FORMAT, &chunks).concat(), expected, "{words}");
+        assert_eq!(read(FORMAT, &chunks), expected, "{words}");
+    }
+}

@@ -1,8 +1,9 @@
-//! Plans the cache breakpoints of a request. Claude caches nothing without them, and has three rules:
+//! Plans the cache breakpoints of a request. Claude caches nothing without them, and has four rules:
 //!
 //! - A request has at most four, including those of its tools and instructions.
 //! - A breakpoint must not follow one that has a shorter lifetime.
 //! - A breakpoint finds a cached prefix only within the 20 blocks that end with it.
+//! - A call from Claude's [code](crate::stored::callers) takes none, and neither does its result.
 //!
 //! Nova has the same rules on Bedrock, and [some more](Breakpoints::OnBedrock).
 //!
@@ -15,18 +16,22 @@
 
 mod spelling;
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::ops::Range;
 
 use memchr::memmem;
 
 use self::spelling::{Edit, Place, Speller, Stored};
+use super::arrange::TurnContent;
+use super::block::Block;
 use super::note::{Change, Note};
 use super::{Boundary, Request};
 use crate::Format;
 use crate::family::Breakpoints;
 use crate::json::fields::is_empty;
 use crate::json::{Walk, fields_of};
+use crate::stored::callers::Caller;
 use crate::tokens::Preamble;
 
 const BREAKPOINTS_MAX: usize = 4;
@@ -101,6 +106,8 @@ struct Candidate<'j> {
     /// Where the breakpoint must be written. `None` if it is already in place, or belongs to the
     /// instructions.
     place: Option<Place<'j>>,
+    /// Whether it was stored on a call from code, or on the result of one.
+    is_for_code: bool,
     is_chosen: bool,
 }
 
@@ -127,7 +134,8 @@ impl Request<'_> {
         let is_on_bedrock = self.target.model.caches_on_bedrock();
         let is_restricted = self.target.model.rules.breakpoints == Breakpoints::OnBedrock
             && (format == Format::Bedrock || format == Format::AiSdk && is_on_bedrock);
-        let speller = Speller { json, format, is_on_bedrock, is_restricted };
+        let calls_of_code = &self.calls_of_code();
+        let speller = Speller { json, format, is_on_bedrock, is_restricted, calls_of_code };
         let mut planner = Planner::new(speller, start, entries, !self.arranged.system.is_empty());
         let mut free = BREAKPOINTS_MAX.saturating_sub(posted.in_instructions + posted.in_tools);
         let mut in_messages = limits.in_messages;
@@ -147,6 +155,19 @@ impl Request<'_> {
         let Planner { last_boundary, edits, .. } = planner;
         entries.truncate(last_boundary + 1);
         apply(edits, json, entries);
+    }
+
+    /// The IDs of the calls that have a `caller` in the request.
+    fn calls_of_code(&self) -> BTreeSet<String> {
+        let pieces = self.arranged.turns.iter().flat_map(|turn| match &turn.content {
+            TurnContent::Pieces(pieces) => &pieces[..],
+            _ => &[],
+        });
+        let ids = pieces.filter_map(|piece| match &piece.block {
+            Block::Call(call) => piece.native().and_then(Caller::of).and(call.id.as_deref()),
+            _ => None,
+        });
+        ids.map(str::to_owned).collect()
     }
 
     /// The lifetime of added breakpoints. `None` if none are added.
@@ -217,6 +238,10 @@ impl Request<'_> {
                 self.dependencies.add_limited(seq);
                 match (candidate.is_chosen, candidate.place) {
                     (true, None) => speller.set_ttl(stored, ttl, edits),
+                    _ if candidate.is_for_code => {
+                        speller.remove(stored, edits);
+                        note(Change::CacheBreakpointForCode);
+                    }
                     (is_moved, _) => {
                         speller.remove(stored, edits);
                         note(if is_moved { Change::CacheBreakpointMoved } else { Change::CacheBreakpoint });
@@ -287,6 +312,12 @@ impl<'j> Planner<'j> {
             Site::Entry(entry) => spelling::find(self.messages(entry)),
             _ => spelling::find([self.system]),
         };
+        let for_code: Vec<_> = match site {
+            Site::Entry(entry) if !self.speller.calls_of_code.is_empty() => {
+                self.messages(entry).flat_map(|message| self.speller.blocks_for_code(message)).collect()
+            }
+            _ => Vec::new(),
+        };
         for stored in found {
             let end = self.speller.range(stored.holder).end;
             let place = self.speller.better_place(&stored);
@@ -303,7 +334,9 @@ impl<'j> Planner<'j> {
                 continue;
             }
             let ttl = stored.ttl();
-            self.candidates.push(Candidate { site, end, ttl, stored: Some(stored), place, is_chosen: false });
+            let is_for_code = place.is_none() && for_code.iter().any(|block| block.contains(&(end - 1)));
+            let stored = Some(stored);
+            self.candidates.push(Candidate { site, end, ttl, stored, place, is_for_code, is_chosen: false });
         }
     }
 
@@ -343,7 +376,8 @@ impl<'j> Planner<'j> {
         };
         let Some(place) = place else { return false };
         let start = self.speller.range(place.block).start;
-        match self.candidates.iter().rposition(|other| other.site == site && other.end > start) {
+        let is_there = |other: &Candidate<'_>| other.site == site && other.end > start && !other.is_for_code;
+        match self.candidates.iter().rposition(is_there) {
             Some(at) => {
                 self.candidates[at].ttl = self.candidates[at].ttl.max(ttl);
                 self.ranking.push(at);
@@ -356,7 +390,8 @@ impl<'j> Planner<'j> {
     fn rank_new(&mut self, site: Site, place: Option<Place<'j>>, ttl: CacheTtl) {
         let end = place.map_or(0, |place| self.speller.range(place.block).end);
         self.ranking.push(self.candidates.len());
-        self.candidates.push(Candidate { site, end, ttl, stored: None, place, is_chosen: false });
+        let new = Candidate { site, end, ttl, stored: None, place, is_for_code: false, is_chosen: false };
+        self.candidates.push(new);
     }
 
     /// Chooses the most useful candidates within these limits.
@@ -364,7 +399,7 @@ impl<'j> Planner<'j> {
         for at in &self.ranking {
             let candidate = &mut self.candidates[*at];
             let free_here = if candidate.site > Site::System { &mut in_messages } else { &mut in_system };
-            if !candidate.is_chosen && free > 0 && *free_here > 0 {
+            if !candidate.is_chosen && !candidate.is_for_code && free > 0 && *free_here > 0 {
                 candidate.is_chosen = true;
                 free -= 1;
                 *free_here -= 1;

@@ -7,12 +7,13 @@
 //! | Bedrock | a block of its own, `cachePoint` |
 //! | AI SDK | `cacheControl` or `cachePoint` in the `providerOptions` of a part or a message |
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::CacheTtl;
 use crate::Format;
 use crate::json::fields::{is_spelling, with_field};
-use crate::json::{Field, Walk, fields_of, get_field, items};
+use crate::json::{Field, Walk, fields_of, get_field, items, string};
 use crate::stored::kind;
 
 /// Fields whose values may have breakpoints. Others, such as a tool's input or schema, are the client's data.
@@ -120,6 +121,8 @@ pub(super) struct Speller<'j> {
     pub(super) is_on_bedrock: bool,
     /// Whether the model takes no breakpoint in a message with tool results, or directly after any media.
     pub(super) is_restricted: bool,
+    /// The IDs of the calls that Claude's code has made. Neither they nor their results take a breakpoint.
+    pub(super) calls_of_code: &'j BTreeSet<String>,
 }
 
 impl<'j> Speller<'j> {
@@ -192,6 +195,7 @@ impl<'j> Speller<'j> {
             });
         }
         match &*kind(block) {
+            _ if self.is_for_code(block) => false,
             kind if self.is_restricted => kind == "text",
             "text" | "image" | "image_url" | "document" | "search_result" | "tool_result" | "tool-result" => {
                 true
@@ -202,6 +206,27 @@ impl<'j> Speller<'j> {
             }
             _ => false,
         }
+    }
+
+    fn is_for_code(self, block: &str) -> bool {
+        let names_call = |field: Field<'_>| {
+            matches!(&*field.name, "id" | "tool_use_id" | "toolCallId")
+                && string(field.value).is_some_and(|id| self.calls_of_code.contains(&*id))
+        };
+        !self.calls_of_code.is_empty() && fields_of(block).any(names_call)
+    }
+
+    /// Where in a message the calls of code and their results are. A breakpoint on the message counts for its
+    /// last block.
+    pub(super) fn blocks_for_code(self, message: &'j str) -> Vec<Range<usize>> {
+        let content = get_field(message, "content").filter(|content| content.starts_with('['));
+        let mut blocks = items(content.unwrap_or_default()).peekable();
+        let mut found = Vec::new();
+        while let Some(block) = blocks.next() {
+            let end = self.range(if blocks.peek().is_some() { block } else { message }).end;
+            found.extend(self.is_for_code(block).then(|| self.range(block).start..end));
+        }
+        found
     }
 
     /// The part to which a tool message's breakpoint must move, because on the message it would count once

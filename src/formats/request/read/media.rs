@@ -64,6 +64,17 @@ pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Me
         mime.map(Cow::Borrowed).or_else(|| (kind == Kind::Audio).then(|| format!("audio/{format}").into()))
     };
     let declared = declared.filter(|mime| !mime.is_empty()).or_else(of_format);
+    let media = classified(kind, body, name, declared);
+    Media { charset: media.charset.or(charset_of_field), detail: part.literal(&["detail"]), ..media }
+}
+
+/// Decides the type of media by their content, their name and their `declared` type.
+fn classified<'a>(
+    kind: Kind,
+    body: Body<'a>,
+    name: Option<Cow<'a, str>>,
+    declared: Option<Cow<'a, str>>,
+) -> Media<'a> {
     let mut clues = Clues { declared: declared.clone(), name: name.as_deref(), ..Clues::default() };
     match &body {
         Body::Base64(data) if matches!(kind, Kind::Image | Kind::Document) => clues.base64 = Some(&**data),
@@ -81,11 +92,20 @@ pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Me
         kind,
         is_mislabelled: found.is_some() && found != declared.as_deref(),
         mime: mime.unwrap_or_default(),
-        charset: declared.as_deref().and_then(charset).or(charset_of_field),
+        charset: declared.as_deref().and_then(charset),
         name: name.filter(|name| !name.is_empty()),
-        detail: part.literal(&["detail"]),
+        detail: None,
         body,
     }
+}
+
+/// Reads an embedded resource of MCP whose `resource` was opened. `None` unless it is binary.
+pub(super) fn mcp_blob<'a>(part: &Object<'a>) -> Option<Media<'a>> {
+    let blob = part.text(&["blob"])?;
+    let uri = part.text(&["uri"]).unwrap_or_default();
+    let name = uri.rsplit('/').next().filter(|name| !name.is_empty()).map(|name| name.to_owned().into());
+    let declared = part.text(&["mimeType", "mime_type"]);
+    Some(classified(Kind::Document, Body::Base64(blob), name, declared))
 }
 
 /// The frames and the audio that OpenAI's video tool has read. Each follows a text with its time.

@@ -9,6 +9,7 @@ mod native;
 mod part;
 mod prose;
 mod reasoning;
+mod result_content;
 mod tools;
 
 use std::borrow::Cow;
@@ -28,6 +29,7 @@ use crate::stored::shape::Shape;
 use crate::stored::timed;
 use crate::stored::{SentAs, Stored};
 pub(crate) use fastpaca_conversation::Speaker;
+use fastpaca_conversation::{ToolRef, inspect_part};
 
 /// What a request needs to know about a message besides its content.
 #[derive(Clone, Debug)]
@@ -77,6 +79,8 @@ pub(crate) struct Source<'a> {
     sent_format: Option<Format>,
     /// Computed on first use, because few messages need it.
     shape: Option<Shape>,
+    /// See [`Source::is_result`]. Computed on first use.
+    is_result: Option<bool>,
     is_directive: bool,
     loads_tools: bool,
     /// Whether it is a `UIMessage` with [asynchronous tools](async_tools).
@@ -337,6 +341,17 @@ impl<'a> Source<'a> {
     fn shape(&mut self) -> Option<Shape> {
         self.shape = self.shape.or_else(|| Some(Shape::of(&Stored::read(self.body)?)));
         self.shape
+    }
+
+    /// Whether the parts together are the result of a tool, as in a `tool` message of Chat Completions.
+    fn is_result(&mut self) -> bool {
+        let is_content = |part: &&str| {
+            inspect_part(part).is_ok_and(|facts| facts.tool == ToolRef::None && !facts.kind.decides_a_call())
+        };
+        let is_result = |stored: Stored<'_>| {
+            Speaker::of(stored.role.as_bytes()) == Some(Speaker::Tool) && stored.parts.iter().all(is_content)
+        };
+        *self.is_result.get_or_insert_with(|| Stored::read(self.body).is_some_and(is_result))
     }
 
     /// What a message of AI SDK 4 has outside its parts.

@@ -5,14 +5,15 @@ use std::borrow::Cow;
 
 use super::Reader;
 use super::media::kind_of_part;
+use super::result_content::is_mcp;
 use crate::Format;
-use crate::json::fields::{Object, literal, with_field};
+use crate::json::fields::{Object, inner, literal, with_field};
 use crate::json::get_field;
 use crate::stored::LOADED_TOOLS;
 use crate::stored::SentAs;
 use crate::stored::bare::SENT_TYPE;
 use crate::stored::required::is_complete;
-use crate::stored::shape;
+use crate::stored::shape::{self, Shape};
 
 impl<'a> Reader<'a> {
     /// Whether a part has the shape of the request's format.
@@ -30,7 +31,20 @@ impl<'a> Reader<'a> {
         // Releases up to 0.9.0 stored any object with a `type` and an `id` as an item.
         let id = || part.iter().find(|(name, _)| *name == "id").map(|(_, id)| id);
         let is_row = source.sent_as == Some(SentAs::Item) && !shape::can_be_item(kind, id());
-        if is_row || !is_complete(format, kind, part) {
+        if is_row || !is_complete(format, kind, part) || is_mcp(format, kind, part) {
+            return false;
+        }
+        // The format that was named for a result says nothing about the files that the tool has put into it.
+        if kind_of_part(kind).is_some() && shape::of_part(kind, part).is_none() && source.is_result() {
+            return false;
+        }
+        // A type of source that is new to this server may be Anthropic's, or another product's such as
+        // Letta's. Inline data loses nothing by a translation.
+        if format == Format::Anthropic
+            && let Some(unknown) = unknown_source(kind, part)
+            && (get_field(unknown, "data").is_some()
+                || source.format().is_none() && source.shape().is_some_and(Shape::has_foreign_fields))
+        {
             return false;
         }
         if let Some(sent) = source.format() {
@@ -44,7 +58,7 @@ impl<'a> Reader<'a> {
             Some(formats) => formats.admits(format),
             // Files in the shapes of other programs are translated, not copied.
             None if source.sent_as != Some(SentAs::Content) || kind_of_part(kind).is_some() => false,
-            None => source.only_format() == Some(format),
+            None => source.shape().and_then(Shape::origin) == Some(format),
         }
     }
 
@@ -88,6 +102,14 @@ impl<'a> Reader<'a> {
             None => raw,
         }
     }
+}
+
+/// The `source` of a file, if Anthropic is not known to have its type.
+fn unknown_source<'a>(kind: &str, part: &Object<'a>) -> Option<&'a str> {
+    let (_, source) = part.iter().find(|(name, _)| *name == "source" && kind_of_part(kind).is_some())?;
+    let is_known =
+        matches!(inner(get_field(source, "type")?), "base64" | "url" | "file" | "text" | "content");
+    (!is_known).then_some(source)
 }
 
 /// The name under which a field of a native part goes into a request. `None` if it stays out.

@@ -6,8 +6,9 @@ use super::super::block::{Block, MessagePart};
 use super::super::media::Body;
 use super::super::note::Change;
 use super::Reader;
-use super::media::{kind_of_part, media};
+use super::media::{kind_of_part, mcp_blob, media};
 use super::reasoning::is_reasoning;
+use super::result_content::is_accepted;
 use crate::Format;
 use crate::json::fields::{Object, is_blank, is_spelling, json_as_text};
 use crate::json::{fields_of, get_field, items};
@@ -42,6 +43,7 @@ impl<'a> Reader<'a> {
             return;
         }
         let is_native = self.is_native(&kind, part);
+        let stored = raw;
         let raw = if is_native { self.for_request(raw, &kind, part) } else { Cow::Borrowed(raw) };
         let sent_type = part.text(&[SENT_TYPE]);
         part.open(&kind);
@@ -65,6 +67,9 @@ impl<'a> Reader<'a> {
             None => match self.content(&kind, part, Nesting { is_native, depth: 0 }, out) {
                 Ok(Some(block)) => block,
                 Ok(None) => return,
+                Err(Unknown) if !is_item && self.becomes_text(&kind, part, is_native) => {
+                    return out.push(self.part_as_text(stored, kind));
+                }
                 Err(Unknown) if is_native => {
                     self.source.is_directive |= kind != "cachePoint";
                     Block::Opaque
@@ -88,6 +93,16 @@ impl<'a> Reader<'a> {
             is_item: is_item && is_native,
             ..MessagePart::made(block)
         });
+    }
+
+    /// Whether a part that is neither a text nor a file is sent as JSON text. See
+    /// [`result_content`](super::result_content).
+    fn becomes_text(&mut self, kind: &str, part: &Object<'a>, is_native: bool) -> bool {
+        if self.source.is_result() {
+            !(is_native && is_accepted(self.target.format, part))
+        } else {
+            !is_native && kind == "resource_link"
+        }
     }
 
     /// Reads the parts that only a `UIMessage` has. Returns whether this is one.
@@ -151,19 +166,31 @@ impl<'a> Reader<'a> {
             }
             return if out.len() > before { Ok(None) } else { Err(Unknown) };
         }
+        if kind == "resource"
+            && let Some(media) = mcp_blob(part)
+        {
+            return Ok(Some(Block::Media(Box::new(media))));
+        }
         if let Some(media_kind) = kind_of_part(kind) {
             ["source", "s3Location", "data"].into_iter().for_each(|name| _ = part.open(name));
             let media = media(media_kind, part);
             // A tool may also return a list of files without their content, which is data like any other.
-            let is_data = matches!(media.body, Body::Stored) && nesting.depth > 0 && !part.has("file_id");
+            let is_data = matches!(media.body, Body::Stored)
+                && !part.has("file_id")
+                && (nesting.depth > 0 || !nesting.is_native && self.source.is_result());
             return if is_data { Err(Unknown) } else { Ok(Some(Block::Media(Box::new(media)))) };
+        }
+        // Another product's part with a `text` has more that its tool wants the model to read.
+        let is_text = kind.contains("text") || matches!(kind, "refusal" | "resource");
+        if !is_text && (nesting.depth > 0 || self.source.is_result()) {
+            return Err(Unknown);
         }
         let text = part.literal(if kind == "refusal" { &["refusal"] } else { &["text"] });
         text.map(|text| Some(Block::Text(Cow::Borrowed(text)))).ok_or(Unknown)
     }
 
     /// Reads an item of a result or a wrapper. Anything but a text or a file is shown as its JSON. Returns
-    /// whether it is a text or a file.
+    /// whether it is or has a text or a file.
     pub(super) fn nested(&mut self, raw: &'a str, nesting: Nesting, out: &mut Vec<MessagePart<'a>>) -> bool {
         let Some(mut part) = Object::read(raw) else {
             let text = if raw.starts_with('"') { Cow::Borrowed(raw) } else { Cow::Owned(json_as_text(raw)) };
@@ -178,10 +205,15 @@ impl<'a> Reader<'a> {
         let (block, is_known) = match self.content(&kind, &mut part, nesting, out) {
             Ok(Some(block)) => (block, true),
             Ok(None) => return true,
-            Err(Unknown) => {
-                let json = if kind == "json" { part.any(&["json"]) } else { None };
-                (Block::Text(Cow::Owned(json_as_text(json.unwrap_or(raw)))), json.is_some())
-            }
+            Err(Unknown) => match part.any(&["json"]).filter(|_| kind == "json") {
+                Some(json) => (Block::Text(Cow::Owned(json_as_text(json))), true),
+                None if is_native => (Block::Text(Cow::Owned(json_as_text(raw))), false),
+                None => {
+                    let (block, had_file) = self.json_text(raw);
+                    out.push(MessagePart { raw: Cow::Borrowed(raw), ..MessagePart::made(block) });
+                    return had_file;
+                }
+            },
         };
         if is_known && !nesting.is_native && kind != "json" {
             self.note_unread(&part);

@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 
 use super::super::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served, ToolResult};
+use super::super::note::Change;
 use super::media::video_clip;
-use super::part::Nesting;
+use super::result_content::{Copied, is_valid_output};
 use super::{Message, Reader, Speaker};
 use crate::Format;
 use crate::family::Tools;
-use crate::json::fields::{Object, is_blank, json_as_text};
+use crate::json::fields::{Object, json_as_text};
 use crate::json::{fields_of, get_field, items};
 use crate::reply::draft::field;
 use crate::stored::SentAs;
@@ -208,42 +209,32 @@ impl<'a> Reader<'a> {
         // returned.
         let is_certain =
             matches!(kind, "toolResult" | "tool-result" | "functionResponse" | "function_response");
+        let copied = match kind {
+            _ if !is_native => Copied::None,
+            "function_call_output" | "custom_tool_call_output" => Copied::Accepted,
+            "function_result" if given.is_some_and(|given| given.starts_with('{')) => Copied::Data,
+            _ if kind.ends_with("_output") || part.has("toolset_name") => Copied::All,
+            _ => Copied::Accepted,
+        };
+        let mut is_rejected = copied == Copied::Accepted
+            && given.is_some_and(|given| !is_valid_output(self.target.format, given));
         if let Some(list) = list.filter(|list| list.starts_with(['[', '{'])) {
-            self.result_content(list, is_certain, is_native, &mut result);
+            is_rejected |= self.result_content(list, is_certain, copied, &mut result);
         }
         if matches!(kind, "functionResponse" | "function_response")
             && let (Output::Pieces(pieces), Some(response)) = (&mut result.output, given)
         {
             pieces.insert(0, MessagePart::made(Block::Text(Cow::Owned(json_as_text(response)))));
         }
+        // The AI SDK may yet convert the output with the tool's `toModelOutput`.
+        if copied != Copied::All && !(is_native && self.target.format == Format::AiSdk) {
+            self.unwrap_mcp_result(&mut result);
+        }
+        if is_rejected {
+            result.is_edited = true;
+            self.notes.add(self.source.seq, Change::ResultContent);
+        }
         Block::ToolResult(result)
-    }
-
-    /// Reads a list of texts and files, or one of them, as the output of a result.
-    fn result_content(
-        &mut self,
-        list: &'a str,
-        is_certain: bool,
-        is_native: bool,
-        result: &mut ToolResult<'a>,
-    ) {
-        let all = || list.starts_with('{').then_some(list).into_iter().chain(items(list));
-        let is_typed =
-            |item: &str| item.starts_with('{') && fields_of(item).any(|field| field.name == "type");
-        if !is_certain && !all().next().is_some_and(is_typed) {
-            return;
-        }
-        let mut pieces = Vec::new();
-        let mut is_content = is_certain;
-        all().for_each(|item| is_content |= self.nested(item, Nesting { is_native, depth: 1 }, &mut pieces));
-        if is_content {
-            let count = pieces.len();
-            pieces.retain(|piece| !matches!(&piece.block, Block::Text(text) if is_blank(text)));
-            result.is_edited = pieces.len() < count
-                || self.target.format == Format::Bedrock && count == 0
-                || self.target.format == Format::AiSdk && pieces.iter().any(|piece| !piece.is_native);
-            result.output = Output::Pieces(pieces);
-        }
     }
 
     /// Reads a message with the role `tool`. If none of its parts is a result, together they are the result

@@ -15,7 +15,7 @@ use super::super::round::CallOutcome;
 use super::toolset;
 use crate::Format;
 use crate::family::Tools;
-use crate::json::fields::{content, is_blank, is_object, json_as_text, literal};
+use crate::json::fields::{content, inner, is_blank, is_object, json_as_text, literal};
 use crate::providers::Path;
 
 /// Longest name of a tool that every provider accepts, in bytes.
@@ -265,11 +265,14 @@ fn tool_name(name: &str, format: Format) -> Cow<'_, str> {
 /// The input of a tool as an object, and whether it had to be wrapped in one. `None` if it can stay as it is.
 /// `is_encoded` says that the format encodes arguments as a string, and has tools that take free text.
 fn as_object(input: &Input<'_>, is_encoded: bool) -> Option<(String, bool)> {
+    // PHP encodes an empty object as `[]`, and Go a nil map as `null`.
+    let is_nothing = |json: &str| matches!(json, "[]" | "null");
     let wrapped = |json: &str| format!("{{\"input\":{json}}}");
     match input {
+        Input::Json(json) if is_nothing(json) => Some(("{}".to_owned(), false)),
         Input::Json(json) => (!json.starts_with('{')).then(|| (wrapped(json), true)),
         Input::Free(text) => (!is_encoded).then(|| (wrapped(text), false)),
-        Input::Encoded(text) if is_blank(text) => Some(("{}".to_owned(), false)),
+        Input::Encoded(text) if is_blank(text) || is_nothing(inner(text)) => Some(("{}".to_owned(), false)),
         Input::Encoded(text) => match content(text).filter(|json| is_object(json)) {
             Some(json) => (!is_encoded).then(|| (json.trim().to_owned(), false)),
             None => Some((wrapped(text), true)),

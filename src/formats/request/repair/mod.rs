@@ -8,6 +8,7 @@ mod changed;
 mod media;
 mod model;
 mod reasoning;
+mod references;
 mod result_media;
 mod roles;
 mod served;

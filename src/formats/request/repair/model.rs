@@ -8,6 +8,7 @@ use super::super::block::{Block, MessagePart, Output};
 use super::super::note::{Change, Notes};
 use super::super::read::{Message, Speaker};
 use super::super::write::{BLANK_REASONING, NO_OUTPUT, UNSIGNED};
+use super::references;
 use crate::Format;
 use crate::family::{Reasoning, Tools};
 use crate::json::fields::is_blank;
@@ -19,6 +20,15 @@ pub(super) fn fit<'a>(
     target: Target,
     notes: &mut Notes<'a>,
 ) {
+    // In other cases, Gemini gets every result as text anyway.
+    let is_through_sdk = target.format == Format::AiSdk && target.model.family() == Some("gemini");
+    for piece in
+        pieces.iter_mut().filter(|piece| is_through_sdk || piece.is_native && target.format.is_googles())
+    {
+        if references::quote(piece) {
+            notes.add(message.seq, Change::ReferenceAsText);
+        }
+    }
     match target.format {
         Format::OpenaiChat => fit_chat(message, pieces, target, notes),
         Format::AiSdk if !target.model.is_claude() => {}

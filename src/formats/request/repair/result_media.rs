@@ -13,6 +13,7 @@ pub(super) fn move_out(turns: &mut Vec<Turn<'_>>, target: Target) {
     let accepted = match target.format {
         Format::OpenaiChat => ResultMedia::None,
         Format::Bedrock => target.model.result_media_on_bedrock(),
+        format if format.is_googles() && target.model.rules.rejects_result_media => ResultMedia::None,
         _ => ResultMedia::All,
     };
     if accepted == ResultMedia::All {
@@ -27,9 +28,13 @@ pub(super) fn move_out(turns: &mut Vec<Turn<'_>>, target: Target) {
                 && let Output::Pieces(pieces) = &mut result.output
                 && pieces.iter().any(|piece| must_move(piece, accepted))
             {
+                result.is_edited = true;
+                if target.format == Format::Gemini {
+                    // Its writer puts the media of an edited result after the results.
+                    continue;
+                }
                 moved.push(MessagePart::text(&format!("[result of {}]", call.name)));
                 moved.extend(pieces.extract_if(.., |piece| must_move(piece, accepted)));
-                result.is_edited = true;
                 if pieces.is_empty() {
                     result.output = Output::of("\"The result is shown below.\"");
                 }

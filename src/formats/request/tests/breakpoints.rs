@@ -331,3 +331,42 @@ fn nova_gets_its_breakpoint_before_media_that_ends_a_message() {
     let is_marked = |holder: &Value| holder["providerOptions"]["bedrock"].is_object();
     assert_eq!([&sent["content"][0], &sent["content"][1], &sent].map(is_marked), [true, false, false]);
 }
+
+#[test]
+fn a_call_from_code_and_its_result_have_no_breakpoint() {
+    let mark = json!({"type": "ephemeral"});
+    let code = json!({"type": "server_tool_use", "id": "s", "name": "code_execution", "input": {}});
+    let caller = json!({"type": "code_execution_20260120", "tool_id": "s"});
+    let mut call = json!({"type": "tool_use", "id": "c", "name": "orders", "input": {}, "caller": caller});
+    let mut result = json!({"type": "tool_result", "tool_use_id": "c", "content": "[4, 7]"});
+    let planned = |reply: Value, result: &Value| {
+        let sent = [said("user", json!("Sum?")), said("assistant", reply), said("user", json!([result]))];
+        let planned = plan(&sent, Anthropic, AUTO).unwrap();
+        assert_eq!(crate::providers::rules::broken(Anthropic, &planned.request), [""; 0]);
+        (planned.marks(), planned.changes)
+    };
+    assert_eq!(planned(json!([code, call]), &result).0, ["instructions 5m", "0 5m"]);
+    // Without its code, the call is sent as a direct one.
+    assert_eq!(planned(json!([call]), &result).0, ["instructions 5m", "0 5m", "2 5m"]);
+    call["cache_control"] = mark.clone();
+    result["cache_control"] = mark;
+    let (marks, changes) = planned(json!([code, call]), &result);
+    assert_eq!(marks, ["instructions 5m", "0 5m"]);
+    assert_eq!(changes, [Change::CacheBreakpointForCode; 2]);
+}
+
+#[test]
+fn a_result_for_code_has_no_breakpoint_in_the_ai_sdk() {
+    let options = json!({"anthropic": {"caller": {"type": "code_execution_20260120", "toolId": "s"}}});
+    let call = |id: &str| json!({"type": "tool-call", "toolCallId": id, "toolName": "run", "input": {}});
+    let (mut code, mut call) = (call("s"), call("c"));
+    code["providerExecuted"] = json!(true);
+    call["providerOptions"] = options;
+    let output = json!({"type": "text", "value": "[4, 7]"});
+    let result = json!({"type": "tool-result", "toolCallId": "c", "toolName": "run", "output": output});
+    let mut sent =
+        [said("user", json!("Sum?")), said("assistant", json!([code, call])), said("tool", json!([result]))];
+    assert_eq!(plan(&sent, AiSdk, AUTO).unwrap().marks(), ["instructions 5m", "0 5m"]);
+    sent[2]["providerOptions"] = json!({"anthropic": {"cacheControl": {"type": "ephemeral"}}});
+    assert_eq!(plan(&sent, AiSdk, AUTO).unwrap().marks(), ["instructions 5m", "0 5m"]);
+}

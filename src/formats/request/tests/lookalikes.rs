@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::rare::{asked, bodies, said, user_message};
 use super::sdk::stored;
-use super::{changes, made, messages, shown, written};
+use super::{Change, changes, made, messages, shown, written};
 use crate::Format;
 
 fn text() -> Value {
@@ -120,4 +120,45 @@ fn messages_whose_type_names_the_speaker_keep_their_roles() {
     }
     let roles = asked(&dumped, Format::OpenaiChat).unwrap().into_iter().map(|it| it["role"].clone());
     assert_eq!(Vec::from_iter(roles), ["user", "assistant", "tool"]);
+}
+
+/// Letta's messages have `type`, `id` and `model`, like Anthropic's responses.
+#[test]
+fn the_parts_of_lettas_messages_are_not_taken_for_anthropics() {
+    let of_letta = |role: &str, part: Value| {
+        let content = [part, text()];
+        json!({"type": "message", "id": "m", "role": role, "content": content, "model": "m", "agent_id": "a"})
+    };
+    let source = |kind: &str| json!({"type": kind, "media_type": "image/png", "data": "AA=="});
+    let sent = [
+        of_letta("user", json!({"type": "image", "source": source("letta")})),
+        of_letta("assistant", json!({"type": "reasoning", "is_native": true, "reasoning": "Hm."})),
+        user_message(),
+        of_letta("assistant", json!({"type": "summarized_reasoning", "id": "rs_1", "summary": []})),
+        user_message(),
+    ];
+    let picture = said("user", json!([{"type": "image", "source": source("base64")}, text()]));
+    let reply = said("assistant", json!([text()]));
+    let expected = [picture, reply.clone(), user_message(), reply, user_message()];
+    assert_eq!(asked(&sent, Format::Anthropic).unwrap(), expected);
+    let noted = changes(&shown(&bodies(&sent)), Format::Anthropic);
+    assert_eq!(noted, [(1, Change::UnnamedField), (2, Change::ForeignReasoning), (4, Change::ForeignPart)]);
+}
+
+#[test]
+fn the_empty_arguments_of_php_and_go_are_an_empty_object() {
+    let chat = |arguments: &str| {
+        let call =
+            json!({"id": "c", "type": "function", "function": {"name": "clock", "arguments": arguments}});
+        let result = json!({"role": "tool", "tool_call_id": "c", "content": "Noon"});
+        [user_message(), json!({"role": "assistant", "tool_calls": [call]}), result]
+    };
+    for format in Format::ALL {
+        assert_eq!(asked(&chat("[]"), format), asked(&chat("{}"), format));
+        assert_eq!(asked(&chat("null"), format), asked(&chat("{}"), format));
+    }
+    let call = json!({"type": "tool_use", "id": "c", "name": "clock", "input": []});
+    let request =
+        asked(&[user_message(), said("assistant", json!([call])), user_message()], Format::Anthropic);
+    assert_eq!(request.unwrap()[1]["content"][0]["input"], json!({}));
 }

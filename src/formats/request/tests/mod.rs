@@ -12,6 +12,7 @@ mod odd;
 mod open;
 mod rare;
 mod repairs;
+mod result_content;
 mod sdk;
 mod sections;
 mod steps;

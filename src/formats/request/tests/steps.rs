@@ -187,3 +187,50 @@ fn only_the_input_of_one_request_is_a_bill() {
         assert_eq!(BilledInput::of(&stored(&step, None)).map(|bill| bill.input_tokens), billed, "{usage}");
     }
 }
+
+#[test]
+fn a_turn_that_begins_with_a_signed_call_gets_no_thought() {
+    let sent = [
+        says("user_input", "Tides?"),
+        json!({"type": "google_search_call", "id": "s", "arguments": {}, "signature": "c2ln"}),
+        json!({"type": "google_search_result", "call_id": "s", "result": [{}], "signature": "c2ln"}),
+        thought("c2ln"),
+        says("model_output", "High."),
+        says("user_input", "When?"),
+        json!({"type": "function_call", "id": "a", "name": "tide", "arguments": {}, "signature": "c2ln"}),
+        json!({"type": "function_result", "call_id": "a", "name": "tide", "result": "Noon."}),
+    ];
+    let (request, changes) = request_of(&sent, Some(FORMAT), FORMAT);
+    assert_eq!((messages(&request), &changes[..]), (&sent[..], &[][..]));
+}
+
+#[test]
+fn a_remote_mcp_result_with_a_ref_keeps_only_its_text() {
+    let whole = json!({"call_tool_result_json": r#"{"content":[]}"#});
+    let mut result = whole.clone();
+    result["structured_content"] = json!({"result": [{"$ref": "structured_content.result[0]"}]});
+    let sent = [
+        says("user_input", "Draw it."),
+        json!({"type": "mcp_server_tool_call", "id": "m", "name": "draw", "signature": "c2ln"}),
+        json!({"type": "mcp_server_tool_result", "call_id": "m", "result": result, "signature": "c2ln"}),
+        says("user_input", "Again."),
+    ];
+    let (request, changes) = request_of(&sent, Some(FORMAT), FORMAT);
+    assert_eq!((&request["input"][2]["result"], &changes[..]), (&whole, &[Change::ReferenceAsText][..]));
+}
+
+#[test]
+fn a_text_file_other_than_csv_is_sent_as_text() {
+    for (kind, mime, stays) in [
+        ("document", "text/plain", false),
+        ("document", "text/html", false),
+        ("document", "text/csv", true),
+        ("image", "image/avif", true),
+    ] {
+        let file = json!({"type": kind, "mime_type": mime, "data": "Tm9vbi4="});
+        let (request, _) =
+            request_of(&[json!({"type": "user_input", "content": [file]})], Some(FORMAT), FORMAT);
+        let expected = if stays { file } else { json!({"type": "text", "text": "[file]\nNoon."}) };
+        assert_eq!(request["input"][0]["content"][0], expected);
+    }
+}

@@ -15,7 +15,7 @@ use crate::store::testing::id;
 pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// How many kinds of entries [`kind_of`] knows.
-pub(super) const KINDS: usize = 37;
+pub(super) const KINDS: usize = 39;
 
 /// A new kind of entry does not compile here until it has a number. [`Traffic`] must then make it.
 pub(super) fn kind_of(entry: &GroupCommand) -> usize {
@@ -60,6 +60,8 @@ pub(super) fn kind_of(entry: &GroupCommand) -> usize {
         Action::Overflow { .. } => 33,
         Action::Retain(_) => 35,
         Action::StopTurn => 36,
+        Action::ExpireLease { .. } => 37,
+        Action::RedactQuote(_) => 38,
     }
 }
 
@@ -173,7 +175,7 @@ impl Traffic<'_> {
         let patch = Bytes::from(format!(r#"{{"n":{number}}}"#));
         let at_version = state.version();
         let reply = ReplyId::parse("r").unwrap();
-        match self.rng.below(30) {
+        match self.rng.below(32) {
             0 => Action::Put(Put { expiry: Some(NewExpiry::After { after_ms: 9 }), ..Put::default() }),
             1 => Action::PatchMetadata { patch },
             2 => Action::PatchUntouched { patch },
@@ -188,6 +190,7 @@ impl Traffic<'_> {
                 event_ids: vec![Some(EventId { id: number, content: self.rng.below(2) + 1 })],
                 idempotency: self.key(),
                 replace: self.rng.chance(50),
+                due: self.rng.chance(30),
                 ..Write::default()
             })),
             8 => {
@@ -215,8 +218,9 @@ impl Traffic<'_> {
             15 | 16 => pin(seq),
             17 if !state.pins().is_empty() => Action::Unpin(state.pins()[0].clone()),
             17 | 18 if state.has_reply(&reply) => {
+                let statuses = [ReplyStatus::Stopped, ReplyStatus::Completed, ReplyStatus::Abandoned];
                 let finish = ReplyStep::Finish {
-                    status: ReplyStatus::Stopped,
+                    status: statuses[self.rng.below(3) as usize],
                     events: Write::default(),
                     report: None,
                 };
@@ -234,6 +238,7 @@ impl Traffic<'_> {
                 chunks: Vec::new(),
                 take_over: false,
                 write: (number == 1).then(|| Write { messages: vec![text(1)], ..Write::default() }),
+                rescue: self.rng.chance(50).then_some(Rescue { attempts: 2, tool_seconds: Some(5) }),
             })),
             19 | 20 => {
                 Action::Switch(Switch { to_seq: seq, from_bodies: self.bodies(id), knows_revisions: true })
@@ -258,6 +263,19 @@ impl Traffic<'_> {
                 }))
             }
             28 => Action::StopTurn,
+            29 => Action::ExpireLease { begun: state.lease().map_or(1, |lease| lease.begun) },
+            30 => {
+                let old = text(number).body;
+                let replaced = (old.len() as u32, crc32c::crc32c(&old));
+                let body = text(number + 2).body;
+                Action::RedactQuote(crate::conversation::RedactQuote {
+                    seq,
+                    of_seq: 1,
+                    at_version,
+                    replaced,
+                    body,
+                })
+            }
             _ => Action::Overflow { max_tokens: 1_000 },
         }
     }

@@ -134,7 +134,7 @@ async fn a_runner_outlasts_an_outage_in_the_middle_of_an_upload() {
     assert!(monitor.metric(NEWEST).await > 0.0);
     let metrics = monitor.get("/metrics").await.text;
     assert!(!metrics.contains(SECRET) && runner.count(SECRET) == 0);
-    let manual = include_str!("../../../../docs/backup.md");
+    let manual = include_str!("../../../../docs/backup-reference.md");
     for (name, _) in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
         assert!(manual.contains(name), "{name} is not documented");
     }
@@ -215,6 +215,22 @@ async fn a_wrong_region_is_named() {
     exits(list.env("AWS_ACCESS_KEY_ID", SECRET).env("AWS_SECRET_ACCESS_KEY", SECRET), 1, "check AWS_REGION");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_web_page_is_not_an_empty_bucket() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let page = axum::Router::new().fallback("<!doctype html><html><body>Sign in</body></html>");
+    tokio::spawn(axum::serve(listener, page).into_future());
+    for destination in ["s3://backups", "gs://backups"] {
+        let mut list = command(&["backups", "list", destination]);
+        list.env_clear().env("AWS_ENDPOINT_URL", &endpoint).env("GOOGLE_BASE_URL", &endpoint);
+        list.envs(
+            ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "GOOGLE_BEARER_TOKEN"].map(|name| (name, SECRET)),
+        );
+        exits(&mut list, 1, "not the listing of a bucket");
+    }
+}
+
 /// The names of the files in a stand-in for a bucket.
 type Stored = Arc<Mutex<Vec<String>>>;
 
@@ -286,7 +302,7 @@ async fn a_strict_bucket_names_its_demands_and_accepts_the_settings_of_the_manua
         exits(&mut round, 1, error);
         for setting in settings {
             let (name, value) = setting.split_once('=').unwrap();
-            assert!(include_str!("../../../../docs/backup.md").contains(setting), "{setting}");
+            assert!(include_str!("../../../../docs/backup-reference.md").contains(setting), "{setting}");
             assert!(include_str!("../../../../docker/compose.yaml").contains(name), "{name}");
             assert!(include_str!("../../../../docker/compose.cluster.yaml").contains(name), "{name}");
             round.env(name, value);

@@ -1,8 +1,10 @@
 //! No restore from a destination brings back erased data, whichever backup it selects.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use serde_json::json;
 use support::files::copy_dir;
 use support::skip::skip;
 use support::{small_node, test_dir};
@@ -65,6 +67,52 @@ async fn an_earlier_backup_is_restored_without_what_was_erased_later() {
         1,
         "no complete backup that began",
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_round_uploads_only_new_erasures_and_its_chain_restores_all() {
+    // Their list is too large to be read into memory.
+    const OLD: u128 = 12_000;
+    let Some(mut destination) = Destination::new() else { return };
+    let restore = |server: &Server, backups: &[std::path::PathBuf], options: &[&str]| {
+        let backups = backups.iter().flat_map(|path| ["--from-backup".as_ref(), path.as_os_str()]);
+        succeeds(asking(&server.process, &["restore"]).args(backups).args(options));
+    };
+    let server = Server::start();
+    let (empty, list) = (server.dir.path().join("empty"), server.dir.path().join("list"));
+    succeeds(asking(&server.process, &["backup"]).arg(&empty));
+    let line = |n: u128| {
+        let digest = format!("{:032x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
+        json!({"digest": digest, "below_version": 3, "erased_at": "2026-01-01T00:00:00Z", "group": n as u8})
+    };
+    let lines = (1..=OLD).map(line).chain([json!({"erasures": OLD as u64})]);
+    fs::write(&list, String::from_iter(lines.map(|line| format!("{line}\n")))).unwrap();
+    restore(&server, &[empty], &["--erasures", list.to_str().unwrap()]);
+    for id in ["hourly", "recent", "redacted", "reused"] {
+        server.say(id, "hello").await;
+    }
+    server.delete("reused?erase=true").await;
+    server.say("reused", "second").await;
+    server.delete("redacted/events/1").await;
+    destination.stores("full", 0, &server);
+    for (kind, seconds) in [("hourly", HOUR), ("recent", MINUTE)] {
+        server.delete(&format!("{kind}?erase=true")).await;
+        destination.stores(kind, seconds, &server);
+    }
+
+    let uploaded = Vec::from_iter(destination.files().iter().map(|file| file["bytes"].as_u64().unwrap()));
+    assert!(uploaded.len() == 6 && uploaded[2..].iter().all(|bytes| *bytes < 4_000), "{uploaded:?}");
+    let new = Server::start();
+    restore(&new, &["full", "hourly", "recent"].map(|kind| destination.paths(kind).remove(0)), &[]);
+    assert_eq!(new.chats().await, ["redacted: -", "reused: second"]);
+    let remembered = |server: &Server| {
+        let list = asking(&server.process, &["erasures", "--since", "2026-01-01"]).output().unwrap();
+        BTreeSet::from_iter(
+            text(&list.stdout).lines().filter(|line| line.contains("digest")).map(str::to_owned),
+        )
+    };
+    let all = remembered(&server);
+    assert!(all.len() as u128 == OLD + 4 && remembered(&new).is_superset(&all), "{}", all.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]

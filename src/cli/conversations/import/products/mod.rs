@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 pub(super) use self::archive::Archive;
+use self::archive::{File, Store};
 use self::chatgpt::Library;
 use self::json::Json;
 pub(super) use self::markup::without_directives;
@@ -29,6 +30,7 @@ use self::split::Chats;
 use super::beginning::ConversationFields;
 use super::destination::{Destination, Options};
 use super::load::Load;
+use super::owners::OneOwner;
 use super::report::{Imported, LeftOut, Report, Stopped};
 use super::tree::{Node, Tree};
 use crate::cli::show::on_one_line;
@@ -46,8 +48,6 @@ const DETACHED: &str =
 struct Chat {
     id: Option<String>,
     title: Option<String>,
-    /// The ID of its owner in the product, if one export can have the chats of several.
-    owner: Option<String>,
     created_at: Option<Timestamp>,
     updated_at: Option<Timestamp>,
     nodes: Vec<Node<Message>>,
@@ -63,11 +63,11 @@ struct Chat {
 impl Chat {
     /// Returns the conversation's metadata. Unset keys are omitted, so `not.metadata.archived=true` lists the
     /// chats that are not archived.
-    fn metadata(&self, product: Product) -> Value {
+    fn metadata(&self, product: Product, owner: Option<String>) -> Value {
         let values = [
             ("imported_from", Some(json!(product.name()))),
             ("title", self.title.as_deref().map(Value::from)),
-            ("imported_user", self.owner.as_deref().map(Value::from)),
+            ("imported_user", owner.map(Value::from)),
             ("archived", self.is_archived.then_some(json!(true))),
             ("pinned", self.is_pinned.then_some(json!(true))),
             ("tags", (!self.tags.is_empty()).then(|| json!(self.tags))),
@@ -132,6 +132,15 @@ impl Product {
         })
     }
 
+    /// The ID of a chat's owner in the product, if one export can have the chats of several.
+    fn owner(self, chat: Json<'_>) -> Option<String> {
+        match self {
+            Product::Claude => chat.get("account.uuid").text(),
+            Product::OpenWebUi => chat.get("user_id").text(),
+            Product::ChatGpt | Product::LibreChat => None,
+        }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Product::ChatGpt => "ChatGPT",
@@ -161,6 +170,9 @@ fn chats_in(value: Json<'_>) -> impl Iterator<Item = Json<'_>> {
 /// Imports all chats. A chat that cannot be read or stored is reported, and the others are still imported.
 pub(super) async fn import(destination: &Destination<'_>, mut archive: Archive) -> Result<Report, String> {
     let files = archive.files_with_chats()?;
+    if destination.options.user.is_some() {
+        check_one_owner(&mut archive.store, &files).map_err(|why| format!("{why}. Nothing was imported"))?;
+    }
     let bar = progress::bytes("importing", files.iter().map(|file| file.size).sum());
     let mut store = archive.store.clone();
     let library = Library::of(&mut archive);
@@ -190,6 +202,20 @@ pub(super) async fn import(destination: &Destination<'_>, mut archive: Archive) 
     bar.finish_and_clear();
     import.archive.count_unused(&mut import.report.left_out);
     Ok(import.report)
+}
+
+/// Fails if the chats have several owners. What cannot be read is left to the import, which reports it.
+fn check_one_owner(store: &mut Store, files: &[File]) -> Result<(), String> {
+    let mut owner = OneOwner::default();
+    for file in files {
+        let Ok(mut chats) = store.open(file).map(Chats::of) else { continue };
+        while let Ok(Some((_, text))) = chats.next(&mut LeftOut::default()) {
+            for chat in text.iter().flat_map(|text| chats_in(Json(text))) {
+                owner.check(Product::of(chat).and_then(|product| product.owner(chat)))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Names a chat by its title, and by the ID that the other commands take.
@@ -226,7 +252,7 @@ impl Import<'_, '_> {
         let mut chat = chat.map_err(Stopped::Unfit)?;
         chat.keep_blank_versions();
         let detached = chat.has_detached_messages().then_some(DETACHED);
-        let metadata = chat.metadata(product);
+        let metadata = chat.metadata(product, product.owner(json));
         let tree =
             Tree::new(chat.nodes, chat.leaf.as_deref(), |message| message.at).map_err(Stopped::Unfit)?;
         let Some(first) = tree.messages.first() else {

@@ -62,7 +62,6 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
     Ok(Chat {
         id,
         title: record.get("title").text().or_else(|| chat.get("title").text()),
-        owner: record.get("user_id").text(),
         created_at: record.get("created_at").date()?.or(chat.get("timestamp").date()?),
         updated_at: record.get("updated_at").date()?,
         nodes,

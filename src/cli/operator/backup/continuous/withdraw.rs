@@ -116,7 +116,7 @@ async fn find_withdrawable(
         return Err(why.into());
     }
     let rescue = Rescue::begin(client).await?;
-    for remembered in erased::remembered(&rescue).await?.erasures {
+    for remembered in erased::all_remembered(&rescue).await?.0 {
         erasures.remove(&remembered.restored()?);
     }
     let mut findings = lost::find(&rescue, &erasures).await?;

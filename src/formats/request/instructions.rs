@@ -1,63 +1,57 @@
 //! Puts a caller's instructions, a system prompt that is not in the log, into a finished request.
 //!
 //! They come before the log's own system prompt and summary, and end with a cache breakpoint if the window
-//! asks for one. The packages merge them by the same rules, so a chat can switch between a package and plain
-//! HTTP without losing the provider's cache or its signed reasoning.
+//! asks for one. Where a package has to merge them itself, it is tested against this rule. So a chat can
+//! switch between a package and plain HTTP without losing the provider's cache or its signed reasoning.
 
 use std::ops::Range;
 
 use serde_json::{Map, Value, json};
 
-use super::WindowResponse;
-use crate::api::error::ApiError;
-use crate::api::wire::shape::must_be;
-use crate::formats::Format;
-use crate::formats::json::{get_field, items};
+use crate::Format;
+use crate::json::{get_field, items};
+use crate::reply::draft::fields;
 
 /// The fields by which providers mark a cache breakpoint.
 const MARKS: [&str; 3] = ["cache_control", "cachePoint", "prompt_cache_breakpoint"];
 
 /// A string, or a list of a provider's blocks. Never empty.
-pub(crate) struct Instructions {
+pub struct Instructions {
     given: Value,
     format: Format,
 }
 
+/// The instructions of a model call are neither a string nor a list of blocks.
+#[derive(Debug)]
+pub struct InvalidInstructions;
+
 impl Instructions {
     /// Reads the instructions of a model call. `None` if it has none.
-    pub(crate) fn of(call: &[u8], format: Format) -> Result<Option<Instructions>, ApiError> {
+    pub fn of(call: &[u8], format: Format) -> Result<Option<Instructions>, InvalidInstructions> {
         let json = str::from_utf8(call).ok().and_then(|call| get_field(call, "instructions"));
-        let wrong = || must_be("instructions", "a string, or a list of the provider's blocks");
-        let given: Value = serde_json::from_str(json.unwrap_or("null")).map_err(|_| wrong())?;
+        let given: Value = serde_json::from_str(json.unwrap_or("null")).map_err(|_| InvalidInstructions)?;
         let blocks = blocks(&given, format);
         if !blocks.iter().all(Value::is_object) {
-            return Err(wrong());
+            return Err(InvalidInstructions);
         }
         let is_empty = blocks.is_empty();
         let given = if given.is_string() { given } else { blocks.into() };
         Ok((!is_empty).then_some(Instructions { given, format }))
     }
 
-    /// `is_auto` says whether the conversation has the policy `auto`.
-    pub(crate) fn add_to(&self, response: WindowResponse, is_auto: bool) -> WindowResponse {
-        response.edited(|window| {
-            let (old, new) = self.edit(window, is_auto);
-            (range_in(window, old), new)
-        })
-    }
-
-    /// Returns the part of the window's JSON to replace, and its replacement.
-    fn edit<'w>(&self, window: &'w str, is_auto: bool) -> (&'w str, String) {
+    /// Returns the range of a window's JSON to replace, and its replacement. `is_auto` says whether the
+    /// conversation has the policy `auto`.
+    pub fn edit(&self, window: &str, is_auto: bool) -> (Range<usize>, String) {
         let format = self.format;
-        let request = get_field(window, "request").unwrap_or(window);
-        let mark = get_field(window, "instructions_breakpoint").map(parsed);
-        let instructions = with_breakpoint(&self.given, format, mark);
+        let [request, mark, binds_reasoning, roles] =
+            fields(window, ["request", "instructions_breakpoint", "binds_reasoning", "roles"]);
+        let request = request.unwrap_or(window);
+        let instructions = with_breakpoint(&self.given, format, mark.map(parsed));
         // Under `auto`, the start of these requests must not depend on whether the stored system prompt gets
         // a cache breakpoint. So the two stay in separate blocks.
-        let stays_apart =
-            is_auto && (format == Format::Anthropic || get_field(window, "binds_reasoning").is_some());
+        let stays_apart = is_auto && (format == Format::Anthropic || binds_reasoning.is_some());
         let joined = |prompt: &Value| joined(&instructions, prompt, format, stays_apart);
-        match format {
+        let (old, new) = match format {
             // The field `instructions` takes only a string, which cannot have a breakpoint.
             Format::OpenaiResponses if blocks(&instructions, format).iter().any(is_marked) => {
                 let mut content = blocks(&instructions, format);
@@ -86,8 +80,14 @@ impl Instructions {
                     ),
                 }
             }
+            // Each block is a system message here, and these models accept none after another.
+            Format::AiSdk if roles.is_some() => {
+                let last = blocks(&instructions, format).len() - 1;
+                set(request, "system", |it| as_one_from(last, joined(&it)))
+            }
             Format::Anthropic | Format::Bedrock | Format::AiSdk => set(request, "system", |it| joined(&it)),
-        }
+        };
+        (range_in(window, old), new)
     }
 }
 
@@ -145,6 +145,16 @@ fn joined(instructions: &Value, prompt: &Value, format: Format, stays_apart: boo
         (Some(first), Some(second)) if !stays_apart => format!("{first}\n\n{second}").into(),
         _ => blocks(instructions, format).into_iter().chain(own).collect(),
     }
+}
+
+/// Joins the system messages of the AI SDK from this position on.
+fn as_one_from(position: usize, system: Value) -> Value {
+    let Value::Array(mut messages) = system else { return system };
+    let rest = Value::from(messages.split_off(position));
+    let mut one = Map::new();
+    rest.as_array().into_iter().flatten().filter_map(Value::as_object).for_each(|it| one.extend(it.clone()));
+    one.insert("content".into(), text_of(&rest).into());
+    messages.into_iter().chain([one.into()]).collect()
 }
 
 /// The edit that changes a field of an object which has others. `new` gets null if the field is absent.
