@@ -8,12 +8,13 @@
 The adapters `fastpaca.langchain`, `fastpaca.openai_agents` and `fastpaca.pydantic_ai` are imported separately.
 """
 
-from ._blocking import Conversation, Fastpaca, Reply
+from ._blocking import Conversation, Fastpaca, Reply, Streams
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Refused, Unreachable
 from ._http.transport import SILENCE_MAX, pause
 from ._reply import AsyncReply
+from ._streams import AsyncStreams
 from ._types import (
     Appended,
     Base,
@@ -34,6 +35,7 @@ __all__ = [
     "AsyncConversation",
     "AsyncFastpaca",
     "AsyncReply",
+    "AsyncStreams",
     "Base",
     "Conversation",
     "ConversationPage",
@@ -46,6 +48,7 @@ __all__ = [
     "Refused",
     "Reply",
     "Settings",
+    "Streams",
     "Summarise",
     "Synced",
     "Unreachable",

@@ -12,6 +12,7 @@ from ._data.ids import Id
 from ._endpoints import Client
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
+from ._streams import AsyncStreams
 from ._types import (
     AnthropicRequest,
     ChatRequest,
@@ -40,6 +41,16 @@ def returning(
     @functools.wraps(method)
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> U:
         return wrap(finish(getattr(self._inner, method.__name__)(*args, **kwargs)))
+
+    return call
+
+
+def wrapping(wrap: Callable[[T], U], method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], U]:
+    """Like `returning`, for a method that is not a coroutine."""
+
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> U:
+        return wrap(method(self._inner, *args, **kwargs))
 
     return call
 
@@ -110,6 +121,8 @@ class Conversation(Generic[Request]):
     follow = iterating(AsyncConversation.follow)
     reply = returning(Reply, AsyncConversation.reply)
     stop = blocking(AsyncConversation.stop)
+    reply_status = blocking(AsyncConversation.reply_status)
+    follow_reply = iterating(AsyncConversation.follow_reply)
     queued = blocking(AsyncConversation.queued)
     withdraw = blocking(AsyncConversation.withdraw)
     take_queued = blocking(AsyncConversation.take_queued)
@@ -162,8 +175,8 @@ class Conversation(Generic[Request]):
                 leading system messages of this handle's last `sync`.
 
         Raises:
-            Refused: With the codes of `request` and `append`. The code is `erased` if the conversation was cleared
-                during the model call.
+            Refused: With the codes of `request` and `append`. The code is `moved_on` if the request's last message was
+                rewound or edited during the model call, and `erased` if the conversation was cleared.
             TypeError: If `call` returns a stream. Use `reply` for streams.
 
         Example:
@@ -182,6 +195,18 @@ class Conversation(Generic[Request]):
             at_seq: The seq of the last event to copy. By default, all events are copied.
         """
         return Conversation(finish(self._inner.fork(id, at_seq)))
+
+
+class Streams:
+    """The result of `resumable`. Its methods check no owner, so check first that `chat` belongs to the user."""
+
+    def __init__(self, inner: AsyncStreams) -> None:
+        self._inner = inner
+
+    start = returning(Reply, AsyncStreams.start)
+    resume = iterating(AsyncStreams.resume)
+    stop = blocking(AsyncStreams.stop)
+    settle = blocking(AsyncStreams.settle)
 
 
 class Fastpaca(Client):
@@ -245,7 +270,7 @@ class Fastpaca(Client):
         """Returns a handle for one conversation, without sending a request.
 
         The first `append` or `sync` creates the conversation with the given settings and metadata. An existing
-        conversation keeps its stored settings and metadata until you `update` them.
+        conversation keeps its stored settings and metadata until you `update` them. An empty one gains missing keys.
 
         Args:
             id: The conversation's ID, which you choose: a string, a number or a UUID.
@@ -256,6 +281,7 @@ class Fastpaca(Client):
         """
         return Conversation(self._inner.conversation(id, format, summarise, **options))
 
+    resumable = wrapping(Streams, AsyncFastpaca.resumable)
     conversations = iterating(AsyncFastpaca.conversations)
     conversation_page = blocking(AsyncFastpaca.conversation_page)
     watch_conversations = iterating(AsyncFastpaca.watch_conversations)
@@ -272,6 +298,7 @@ class Fastpaca(Client):
     delete = blocking(AsyncFastpaca.delete)
     erase = blocking(AsyncFastpaca.erase)
     follow = iterating(AsyncFastpaca.follow)
+    work = blocking(AsyncFastpaca.work)
     close = blocking(AsyncFastpaca.close)
 
     def __enter__(self) -> Fastpaca:

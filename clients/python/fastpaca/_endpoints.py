@@ -18,6 +18,7 @@ from . import _server
 from ._data.cache import CACHE_BYTES, Cache
 from ._data.ids import Id, conversation_id
 from ._data.messages import annotated, has_result
+from ._due_turn import due_turn, is_conditional
 from ._http import Http, Refused, links, path, patient, present, tokens
 from ._http.errors import ignoring
 from ._http.pages import PAGE_MAX, full_page, list_query, only_owned
@@ -102,6 +103,8 @@ class Client:
         # set when an event loop ends during a summary, as happens with one `asyncio.run` for each job.
         self._waits_for_summaries = threading.Event()
         self._checked: set[bytes] = set()
+        # The functions that stop this client's calls of `work`.
+        self._on_close: set[Callable[[], None]] = set()
         self._server: _server.Server | None = None
 
     @classmethod
@@ -285,7 +288,7 @@ class Endpoints(Client):
         """Yields the first page of a listing now, and again whenever that page changes, as a sidebar needs.
 
         Filter by a metadata key that the server indexes (`FASTPACA_INDEXED_METADATA`), or by `queue`. After the first
-        page, transient errors are retried indefinitely. A server before release 0.8.0 is polled every five seconds.
+        page, transient errors are retried indefinitely.
 
         In a web server, use `AsyncFastpaca`. The blocking iterator returns only when the list changes, so it keeps its
         thread after the reader has left.
@@ -314,13 +317,15 @@ class Endpoints(Client):
         return cast(FoundConversations, page | {"conversations": only_owned(page["conversations"], options)})
 
     async def put(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
-        """Creates a conversation, or changes only the settings that you pass. `metadata` replaces all metadata."""
+        """Creates a conversation, or changes only the settings that you pass. Dropping metadata needs `if_version`."""
         return await self._http.json("PUT", path(conversation), dict(settings))
 
     async def create(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation and returns it. If it exists already, returns it unchanged, with its own metadata."""
+        # A fork inherits its settings.
+        body = dict(settings) if settings.get("fork_of") else {**budget.default_settings({}), **settings}
         with ignoring("precondition_failed"):
-            response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
+            response = await self._http.exchange("PUT", path(conversation), body, {}, {"if-none-match": "*"})
             return response.body
         return await self.get(conversation)
 
@@ -357,7 +362,13 @@ class Endpoints(Client):
         body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), **options)
         body |= present(if_version=if_version, if_transcript=if_transcript)
         body["events" if isinstance(event, list) else "event"] = event
-        return cast(Appended, await self._write(conversation, "events", body))
+        turn = due_turn(conversation)
+        if turn and turn.is_between_replies and not is_conditional(body):
+            body["if_transcript"] = turn.version
+        appended = await self._write(conversation, "events", body)
+        if turn:
+            turn.note_write(appended)
+        return cast(Appended, appended)
 
     async def sync(self, /, conversation: Id, messages: Sequence[Any], **options: Unpack[SyncOptions]) -> SyncResponse:
         """Compares a list of messages with the stored transcript, and appends the new ones.
@@ -501,10 +512,12 @@ class Endpoints(Client):
         return is_missing and bool(history) and self._http.history not in (None, history)
 
     async def close(self) -> None:
-        """Waits for background summaries and replies to finish, then closes the connections.
+        """Stops `work`, waits for turns, summaries and replies in the background, then closes the connections.
 
         An embedded server stops if this was its last client.
         """
+        for stop in self._on_close.copy():
+            stop()
         await self._http.runtime.close()
         if self._server is not None:
             await self._http.runtime.call(self._server.release, self._http)

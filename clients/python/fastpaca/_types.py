@@ -15,7 +15,7 @@ Json = dict[str, Any]
 Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "gemini-interactions", "bedrock", "ai-sdk"]
 """The message format of a provider's API, or of the AI SDK. Messages and model requests use this format."""
 IfReplying = Literal["reject", "stop", "proceed"]
-QueueState = Literal["awaits_reply", "awaits_results", "due"]
+QueueState = Literal["awaits_reply", "awaits_results", "due", "failed"]
 Media = Literal["inline", "link"]
 CacheTtl = Literal["5m", "1h"]
 
@@ -36,8 +36,8 @@ class Limits(TypedDict, total=False):
 
     policy: Literal["auto"] | Mapping[str, Any]
     """How the server selects the messages that the model receives. `"auto"` clears old tool results and drops many old
-    turns at a time, which preserves the provider's prompt cache. A handle or an adapter creates conversations with
-    `"auto"`. The client's own methods default to `{"strategy": "last_n"}`, which keeps up to 400 of the newest
+    turns at a time, which preserves the provider's prompt cache. Handles, adapters and `create` default to `"auto"`.
+    The client's other methods default to `{"strategy": "last_n"}`, which keeps up to 400 of the newest
     messages. An existing conversation keeps its value unless you pass a new one to `update` or `put`."""
 
     expires_in_seconds: int | None
@@ -67,7 +67,7 @@ class Settings(Limits, total=False):
     metadata: Mapping[str, Any]
     """Your own JSON object for the conversation, such as its user and title. Listings can filter by it, and no model
     receives it. A new conversation defaults to `{}`. For an existing conversation, only `put` applies this option, and
-    replaces all of the metadata. Omitting the option keeps the stored metadata."""
+    replaces all metadata. To drop a key, it needs `if_version`. Omitting the option keeps the stored metadata."""
 
 
 class ModelLimits(TypedDict, total=False):
@@ -76,7 +76,8 @@ class ModelLimits(TypedDict, total=False):
     context_tokens: int | None
     """The size of the model's context in tokens, or a smaller number to limit your costs. The server subtracts the
     instructions, the tools, `output_tokens` and a safety margin, and fits the messages into the remainder. A handle's
-    methods default to the handle's value. Without any value, the conversation's `token_budget` is the limit."""
+    methods default to the handle's value. Without any value, the conversation's `token_budget` is the limit. On a
+    handle, the default budget of 8,000 covers only the messages."""
 
     output_tokens: int | None
     """How many tokens of the context to reserve for the model's output, including reasoning. Defaults to the handle's
@@ -233,6 +234,10 @@ class BatchOptions(EventOptions, total=False):
     the message in a queue until the current turn has ended. An append with `rewind_to` supports only `"reject"` and
     `"stop"`. An append with neither a user message nor a rewind proceeds at once."""
 
+    due: bool
+    """Makes a reply due, so that a worker (`work`) answers even if this process dies. Not with `if_replying="proceed"`.
+    Defaults to `False`."""
+
     rewind_to: int | None
     """Removes all events after this seq from the transcript before appending, in one atomic write, as when a user edits
     a message. `-N` removes the newest N events. The removed events stay in the log. By default, nothing is rewound."""
@@ -340,6 +345,17 @@ class ReplyOptions(TranscriptCondition, EstimatorOption, total=False):
     """How many seconds the server waits without hearing from this client, as after a crash, before it ends the reply as
     `abandoned`. A slow model does not trigger this timeout, because the client sends heartbeats. From 5 to 600.
     Defaults to 30."""
+
+    attempts: int | None
+    """Lets a worker (`work`) continue the turn if this process dies. The turn is `failed` once it has lost this many
+    workers, from 1 to 20. Pass it with every reply of the turn. If a lost worker was running tools, the next reply
+    raises `awaiting_results`: append results for its `tool_call_ids`, and reply again. Defaults to the value of `work`
+    in its handler. Otherwise nobody continues the turn."""
+
+    tool_seconds: int | None
+    """With `attempts`: how many seconds may pass between the end of a reply with tool calls and the next reply, before
+    this worker counts as lost. From 5 to 3,600. Defaults to the value of `work` in its handler. Otherwise the turn
+    waits for the results indefinitely, as for a human."""
 
     if_replying: IfReplying | None
     """What to do while another reply is streaming. `"reject"`, the default, raises `Refused` with the code `replying`.
@@ -503,9 +519,10 @@ class FollowQuery(MediaOption, total=False):
 
 
 class ListFilters(Freshness, total=False):
-    order: Literal["id", "updated", "created"]
-    """Sorts by ID, or begins with the most recently updated or created conversation. Defaults to `"id"`, but to
-    `"updated"` in `search` and `watch_conversations`, and with `q` or `queue`."""
+    order: Literal["id", "updated", "created", "oldest"]
+    """Sorts by ID, or begins with the most recently updated or created conversation. `"oldest"` needs `queue="due"`,
+    and begins with the one that has been due longest. Defaults to `"id"`, but to `"updated"` in `search` and
+    `watch_conversations`, and with `q` or `queue`."""
 
     prefix: str | None
     """Lists only conversations whose ID begins with this string. By default, any ID matches."""
@@ -516,7 +533,8 @@ class ListFilters(Freshness, total=False):
 
     queue: QueueState | None
     """Lists only conversations whose queued messages wait for a reply to end (`"awaits_reply"`), wait for tool results
-    (`"awaits_results"`), or now need a reply from you (`"due"`). By default, the queue is ignored."""
+    (`"awaits_results"`), or that need a reply from you (`"due"`), or whose turn with `attempts` has `"failed"`. By
+    default, the queue is ignored."""
 
     limit: int | None
     """The maximum number of conversations on a page. Defaults to 20 in `search` and `conversation_page`, and to 100 in
@@ -789,8 +807,8 @@ class OptionalOutcomeKeys(TypedDict, total=False):
 
     queue: QueueState
     """The state of the conversation's queued messages: they wait for a reply to end (`"awaits_reply"`), wait for tool
-    results (`"awaits_results"`), or now need a reply from you (`"due"`). Absent if no queued message is waiting or
-    needs a reply."""
+    results (`"awaits_results"`), or now need a reply from you (`"due"`). It is `"failed"` if a turn with `attempts` has
+    failed, and absent if nothing waits or needs a reply."""
 
     due_version: int
     """The conversation's version, present only if queued messages have joined the transcript and need a reply. Pass it

@@ -6,6 +6,7 @@ A guard looks only at what is new, since one that checks the whole history would
 import json
 import re
 from dataclasses import replace
+from itertools import takewhile
 
 import agents
 import pydantic_ai
@@ -87,14 +88,13 @@ class LangChain(App):
         self.store = self.fp and FastpacaMiddleware(self.fp, **options)
         saver = (FastpacaSaver(self.store) if self.has_saver else None) if self.fp else InMemorySaver()
         middleware = [*[self.store] * bool(self.fp), *self.others(), self.middleware()]
-        self.agent = create_agent(Model(script=[], inputs=[]), [world.pay], middleware=middleware, checkpointer=saver)
+        self.model = Model(script=[], inputs=[])
+        self.agent = create_agent(self.model, [world.pay], middleware=middleware, checkpointer=saver)
         self.config = {"configurable": {"thread_id": self.id}}
 
     def middleware(self):
         def on_state(state, runtime):
-            new = state["messages"][-1:]
-            while new[0].type == "tool" and (before := state["messages"][-len(new) - 1]).type == "tool":
-                new.insert(0, before)
+            new = list(takewhile(lambda x: x.type != "ai", reversed(state["messages"]))) or state["messages"][-1:]
             if self.action == "declines":
                 return {"messages": [AIMessage("No.")], "jump_to": "end"} if self.finds([x.text for x in new]) else None
             if self.action == "overwrites":
@@ -189,7 +189,8 @@ class PydanticAI(App):
             return request
 
         async def in_place(ctx, request):
-            self.overwrite(request.messages[-1])
+            for message in takewhile(lambda x: x.kind == "request", reversed(request.messages)):
+                self.overwrite(message)
             return request
 
         async def after_model_request(ctx, *, request_context, response):
@@ -253,7 +254,9 @@ class AgentsSdk(App):
             return [assistant_message(text), *(function_call("pay", {"key": k}, call_id=id) for id, k in calls.items())]
 
         def check(context, agent, value):
-            return agents.GuardrailFunctionOutput(None, self.finds(value[-1:] if isinstance(value, list) else value))
+            if isinstance(value, list):
+                value = list(takewhile(lambda item: item.get("role") == "user", reversed(value)))
+            return agents.GuardrailFunctionOutput(None, self.finds(value))
 
         def check_result(data):
             verdict = agents.ToolGuardrailFunctionOutput

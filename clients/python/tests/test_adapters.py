@@ -107,6 +107,15 @@ def test_an_oversized_user_message_raises_and_blocks_nothing(create):
     assert agent.inputs[-1][-1][1].endswith("Shorter?") and "stock " * 100 not in str(agent.inputs[-1])
 
 
+def test_the_turn_after_an_oversized_user_message_has_the_history(create, chat):
+    agent = create(token_budget=400)
+    agent.ask("I am Noor.")
+    chat.append(user("stock " * 2_000), assistant("Read."))
+    agent.ask("And section 2?")
+    asked = texts(agent.inputs[-1], "user")
+    assert (asked[0], asked[-1]) == ("I am Noor.", "And section 2?") and "characters omitted" in asked[1]
+
+
 def test_summaries_reach_the_model(create, fastpaca):
     # `asyncio.run` would cancel the background work of an asynchronous client, so this one writes the summary.
     agent = create(token_budget=400)

@@ -115,6 +115,7 @@ class Interfering:
 
 def with_own_history(fp):
     agent = scripted.LangChain(fp)
+    agent.config["configurable"]["rewind"] = True
     agent.run = lambda text: agent.agent.invoke({"messages": [user("Hi"), assistant("Hi"), user(text)]}, agent.config)
     return agent
 

@@ -29,6 +29,45 @@ def test_a_cleared_chat_is_empty_and_has_the_settings_of_the_handle(fp):
     assert chat.request()["messages"] == [user("Hello")] and len(fork.messages()) == 2
 
 
+@pytest.mark.parametrize("expiry", [{"expires_in_seconds": 3_600}, {"expires_at": "2099-01-01T00:00:00.000Z"}])
+def test_a_clear_keeps_the_expiry_unless_the_handle_sets_one(fastpaca, expiry):
+    def expiry_after(**options):
+        new = fastpaca.conversation("chat", **options).clear()
+        return {name: value for name, value in new.items() if name.startswith("expires")}
+
+    fastpaca.put("chat", **expiry)
+    assert expiry_after() == expiry
+    assert expiry_after(expires_in_seconds=60) == {"expires_in_seconds": 60}
+    assert expiry_after(expires_in_seconds=None) == {}
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda chat: chat.append(user("Hello")),
+        lambda chat: chat.append(user("Hello"), assistant("Hi")),
+        lambda chat: chat.sync([user("Hello"), assistant("Hi")]),
+    ],
+    ids=["one", "batch", "sync"],
+)
+def test_only_the_first_message_after_a_clear_brings_the_missing_metadata(fastpaca, write):
+    chat = fastpaca.conversation("chat", "openai-chat", owned_by=ANA, metadata={"temporary": True, "title": "New"})
+    chat.append(user("Old"))
+    fastpaca.conversation("chat", owned_by=ANA).clear()
+    chat.update(metadata={"title": "Mine"})
+    assert write(chat)["version"] == chat.get()["version"]
+    assert chat.get()["metadata"] == ANA | {"temporary": True, "title": "Mine"}
+    chat.update(metadata={"temporary": None})
+    chat.append(user("More"))
+    assert chat.get()["metadata"] == ANA | {"title": "Mine"}
+
+
+def test_an_update_with_only_create_creates_the_chat(fastpaca):
+    chat = fastpaca.conversation("chat", expires_in_seconds=3_600)
+    chat.update(create=True)
+    assert chat.get()["expires_in_seconds"] == 3_600
+
+
 @pytest.mark.parametrize("before", ["erase", "delete"])
 def test_a_clear_follows_a_crash_or_a_deletion(fp, before):
     chat = fp.conversation("chat", "openai-chat", owned_by=ANA)
@@ -74,7 +113,7 @@ def test_a_busy_chat_is_cleared_and_receives_its_reply(proxied, proxy, fastpaca_
     proxy.fault = overtake
     chat.complete(lambda _: response("Hi"))
     assert chat.clear()["last_seq"] == 0
-    assert methods == ["GET", "POST", "DELETE", "GET", "PUT"]
+    assert methods == ["GET", "POST", "GET", "DELETE", "GET", "PUT"]
 
 
 CALLS = {

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 import anthropic
 import httpx2
 import pytest
-from fastpaca import AsyncFastpaca
+from fastpaca import AsyncFastpaca, Refused
 from support import assistant, model_output, once, user
 from test_requests import rejection
 
@@ -303,3 +303,55 @@ def test_probes_are_asked_for_within_a_turn_too_and_an_older_server_costs_no_war
         proxy.fault = once("GET", response.encode())
         proxied.get("chat")
         assert ("parameters: other" in caplog.text) == warns and "probe_in_turn" not in caplog.text
+
+
+def complete_after(fastpaca, chat, change):
+    def call(request):
+        change(fastpaca.conversation("chat", "openai-chat"))
+        return RESPONSES["openai-chat"]
+
+    chat.complete(call)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda chat: chat.append(user("Three"), rewind_to=2),
+        lambda chat: chat.edit(3, user("Three")),
+        lambda chat: chat.remove(3),
+        lambda chat: (chat.edit(1, user("First")), chat.rewind(-2)),
+    ],
+    ids=["replaced", "edited", "removed", "copied and rewound"],
+)
+def test_a_response_to_a_message_that_is_gone_is_not_stored(fastpaca, change):
+    chat = begun(fastpaca, "openai-chat", token_budget=1, context_tokens=8_000)
+    chat.note("progress", 1)
+    with pytest.raises(Refused, match="moved_on"):
+        complete_after(fastpaca, chat, change)
+    assert "Seven" not in str(list(chat.events()))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda chat: (chat.note("progress", 2), chat.update(metadata={"title": "Numbers"})),
+        lambda chat: chat.append(user("Three")),
+        lambda chat: chat.remove(2),
+        lambda chat: chat.rewind(3),
+        lambda chat: (chat.edit(2, assistant("No")), chat.edit(1, user("First"))),
+    ],
+    ids=["note and title", "new message", "older one removed", "note rewound", "older ones edited"],
+)
+def test_other_changes_do_not_cost_the_response(fastpaca, change):
+    chat = begun(fastpaca, "openai-chat")
+    chat.note("progress", 1)
+    complete_after(fastpaca, chat, change)
+    assert chat.messages()[-1] == assistant("Seven")
+
+
+def test_constant_appends_do_not_cost_the_response(fastpaca, proxy, fastpaca_server):
+    chat = begun(fastpaca, "openai-chat")
+    fastpaca.url = proxy.url
+    proxy.fault = lambda request: fastpaca_server.append("chat", user("More")) and None
+    chat.complete(lambda _: RESPONSES["openai-chat"])
+    assert chat.messages().count(assistant("Seven")) == 1

@@ -330,3 +330,19 @@ def test_a_handle_describes_its_calls_and_keeps_the_given_settings(fp, caplog):
     # Another model may have another context size.
     fp.conversation("chat", context_tokens=2_000).append(assistant("Yes."))
     assert chat.get()["token_budget"] == 9_000 and not caplog.records
+
+
+@pytest.mark.parametrize("call", [{}, {"model": "gpt-5", "tools": [{"name": "look_up", "description": DESCRIPTION}]}])
+def test_without_a_context_size_the_budget_covers_only_the_messages(fp, call):
+    assert fp.create("chat")["policy"]["strategy"] == "auto"
+    chat = fp.conversation("chat", "openai-chat", summarise=lambda prompt: "Summary")
+    for turn in range(8):
+        chat.append(user("Why? " * 30))
+        request = chat.request("rule " * 7_500, **call)
+        chat.append(assistant("Because. " * 70), usage={"prompt_tokens": 7_560 + turn * 210})
+    assert (len(request["messages"]), chat.summarise()) == (16, 0)
+
+    chat.append(user("clause " * 14_000))
+    with pytest.raises(Refused, match="over_budget"):
+        chat.request(**call)
+    assert "characters omitted" in str(chat.request(context_tokens=8_000, **call))

@@ -243,7 +243,8 @@ def plan(dice, guards_results):
     turns = [(turn(0, 2), None, trouble(0)), (turn(1, 0), trouble(2), None), (turn(0, 0), trouble(0, 1), None)]
     turns.append((turn(dice.choice([1, 2]), dice.choice([0, 1, 2])), trouble(*range(6)), trouble(0, 1)))
     dice.shuffle(turns)
-    return [(turn(0, 0), None, None), *turns, (turn(0, 0), None, None)]
+    # A guard may block the first calm turn at the end, for a result that a failed run has left.
+    return [(turn(0, 0), None, None), *turns, (turn(0, 0), None, None), (turn(0, 0), None, None)]
 
 
 async def play_with_own_store(app, turns):
@@ -306,18 +307,21 @@ def test_an_ordinary_failure_loses_nothing_and_leaks_nothing(fastpaca_server, tm
     assert all(transcript.count(f"'{turn.asked}'") <= 1 for turn, *_ in turns), case
 
     assert secrets(requests) <= secrets(own.requests.read_text()), case
-    # A wrapper of the event stream cannot be asked again, so its error withholds a result, but destroys nothing.
-    is_wrapper = source == "run_event_stream"
-    assert secrets(transcript if is_wrapper else log) <= secrets(history) - blocked_input(history), case
+    assert secrets(transcript) <= secrets(history) - blocked_input(history), case
+    # The log may keep a failed run's result, and a text that was blocked together with others.
+    assert "blocks" in guard or not secrets(log) & secrets([turn.queued for turn, *_ in turns]), case
 
     assert set(world.paid().values()) <= {1}, case
     results = {key: text for turn, *_ in turns for _, round in turn.rounds for key, text in round.items()}
     paid = [results[key] for key in world.paid()]
     texts = [text for turn, *_ in turns for text in turn.queued] + paid * (source not in AROUND_TOOL)
+    # A block, a hook's own reply and an error of the event stream's wrapper remove all new texts, but destroy none.
+    is_blocked = "blocks" in guard and secrets(turns)
+    removes = is_blocked or source == "run_event_stream" or (source == "limit" and issubclass(kind, LangChain))
     for text in texts:
         if "masks" in guard or not secrets(text):
             word = text.split()[0]
-            assert re.search(rf"{word}\b", log if is_wrapper else requests.splitlines()[-1]), f"{word} is lost. {case}"
+            assert re.search(rf"{word}\b", log if removes else requests.splitlines()[-1]), f"{word} is lost. {case}"
     if source.startswith("reader") and kind is PydanticAI:
         assert set(re.findall(r"reply\d+", history)) <= set(re.findall(r"reply\d+", transcript)), case
 

@@ -66,18 +66,17 @@ async def test_a_reply_without_input_speaks_again_unless_it_may_be_a_late_worker
 
 
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
-async def test_a_blocked_message_is_no_longer_due_and_the_others_get_their_reply(fastpaca, chat, world, kind, guard):
+async def test_blocked_messages_are_removed_together_and_are_no_longer_due(fastpaca, chat, world, kind, guard):
     app = kind(world, guard, fastpaca)
-    await queue_during_a_reply(app, chat, "secret1")
+    await queue_during_a_reply(app, chat, "secret1", "Thanks.")
     with pytest.raises(kind.ERRORS):
         await (await app.reply(None)).wait()
     assert not list(fastpaca.conversations(queue="due"))
     with pytest.raises(Refused, match="moved_on"):
         await app.reply(None)
 
-    await queue_during_a_reply(app, chat, "secret2", "Thanks.", "secret3")
-    await (await app.reply(None, if_replying="stop")).wait()
-    assert texts(chat) == ["Hello.", "Done.", "Hello.", "Done.", "Thanks.", "Done."]
+    await app.run("Bye.")
+    assert texts(chat) == ["Hello.", "Done.", "Bye.", "Done."]
     assert "secret" not in world.requests.read_text()
 
 
@@ -157,9 +156,8 @@ async def test_a_blocked_result_becomes_a_notice_but_a_trimmer_destroys_nothing(
         return request
 
     trim = ProcessHistory(lambda messages: messages[-3:])
-    shop = pydantic_ai.Shop(
-        fastpaca, "Hi.", ["pay"], capabilities=[trim, Hooks(before_model_request=block)], redact_guarded=True
-    )
+    options = {"redact_guarded": True, "guard_errors": [PermissionError]}
+    shop = pydantic_ai.Shop(fastpaca, "Hi.", ["pay"], capabilities=[trim, Hooks(before_model_request=block)], **options)
     await shop.run("Hello.")
     with pytest.raises(PermissionError):
         await shop.run("Pay.")

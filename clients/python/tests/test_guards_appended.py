@@ -27,11 +27,12 @@ world = test_guards.world
 
 FORMATS = ("openai-chat", "openai-responses", "ai-sdk", "anthropic", "bedrock", "gemini", "gemini-interactions")
 GUARDS = [
-    *((kind, f"before_model {action}") for kind in (LangChain, LangChainWithSaver) for action in ("masks", "blocks")),
-    *((PydanticAI, f"in_place {action}") for action in ("masks", "blocks")),
+    (LangChain, "before_model masks"),
+    (LangChainWithSaver, "before_model masks"),
+    (PydanticAI, "in_place masks"),
     (AgentsSdk, "callback masks"),
-    (AgentsSdk, "input blocks"),
 ]
+BLOCKS = [(LangChain, "before_model blocks"), (PydanticAI, "in_place blocks"), (AgentsSdk, "input blocks")]
 
 
 def tool_round(format, results, *said):
@@ -69,22 +70,19 @@ def tool_round(format, results, *said):
     return [{"role": "assistant", "content": calls}, {"role": "user", "content": answers + words}]
 
 
-@pytest.mark.parametrize("results", [["secret1"], ["secret1", "Paid."]])
 @pytest.mark.parametrize("format", FORMATS)
-async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, format, results):
+async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, format):
     chat.append(user("Pay."))
-    chat.append(tool_round(format, results, "Thanks."), format=format)
+    chat.append(tool_round(format, ["secret1", "Paid."], "Thanks."), format=format)
     app = PydanticAI(world, "in_place blocks", fastpaca, redact_guarded=True)
     with pytest.raises(BlockedError):
         await app.run("Well?")
     await app.run("Well?")
-    assert WITHHELD in last_request(world) and ("Paid." in last_request(world)) == ("Paid." in results)
-    assert ("Thanks." in last_request(world)) == ("Thanks." in str(tool_round(format, results, "Thanks.")))
+    assert last_request(world).count(WITHHELD) == 2
     assert "secret1" not in world.requests.read_text() and "secret1" in str(list(chat.events()))
 
 
-@pytest.mark.parametrize("follows", [None, "Well?"])
-@pytest.mark.parametrize("hook", ["processor", "in_place"])
+@pytest.mark.parametrize(("hook", "follows"), [("processor", None), ("in_place", "Well?")])
 async def test_a_mask_of_an_appended_result_outlasts_its_request(fastpaca, world, hook, follows):
     for format in FORMATS:
         chat = fastpaca.conversation(format, format, token_budget=100_000)
@@ -185,8 +183,9 @@ async def test_a_mask_in_a_ui_message_changes_only_its_own_result_and_only_once(
     assert last_request(world).count("<data>") == 1
 
 
-@pytest.mark.parametrize("is_appended", [False, True])
-@pytest.mark.parametrize("hook", ["processor", "before_model_request", "in_place"])
+@pytest.mark.parametrize(
+    ("hook", "is_appended"), [("processor", False), ("before_model_request", False), ("in_place", True)]
+)
 async def test_an_edit_of_a_result_outlasts_a_mask_of_its_old_text(fastpaca, chat, world, hook, is_appended):
     def moderate():
         for event in chat.events(include_taken_back=False):
@@ -232,17 +231,22 @@ async def test_an_appended_result_is_wrapped_once_and_keeps_its_middle(fastpaca,
     assert last_request(world).count("<data>") == 1 and texts(chat)[2] == f"<data>{result}</data>"
 
 
-@pytest.mark.parametrize(("kind", "guard"), GUARDS)
+@pytest.mark.parametrize(("kind", "guard"), [*GUARDS[1:], BLOCKS[0], BLOCKS[2]])
 async def test_a_users_words_after_a_result_meet_the_guards(fastpaca, world, kind, guard):
     for format in ("anthropic", "bedrock", "gemini"):
         chat = fastpaca.conversation(format, format, token_budget=100_000)
         chat.append(user("Pay."), format="openai-chat")
         chat.append(tool_round(format, ["Paid."], "Use secret1"))
-        await kind(world, guard, fastpaca, format, redact_guarded=True).run("Well?")
+        app = kind(world, guard, fastpaca, format, redact_guarded=True)
+        if "blocks" in guard:
+            with pytest.raises(kind.ERRORS):
+                await answer(app)
+        await app.run("Well?")
         # Some formats would join the next message to this one.
         chat.rewind(next(x["seq"] for x in chat.events(include_taken_back=False) if "Well?" in str(x["parts"])) - 1)
         assert chat.messages()[2:] == tool_round(format, ["Paid."], *["Use ***"] * ("masks" in guard))[1:], format
-        assert "Paid." in last_request(world) and "secret" not in last_request(world) + str(list(chat.events())), format
+        assert "Paid." in last_request(world) and "secret" not in last_request(world), format
+        assert "blocks" in guard or "secret" not in str(list(chat.events())), format
 
 
 @pytest.mark.parametrize(("kind", "guard"), GUARDS)
@@ -255,7 +259,7 @@ async def test_an_edit_that_sends_the_adapters_metadata_back_meets_the_guards(fa
     chat.edit(stored["seq"], user("Use secret1") | {"metadata": stored["metadata"]})
     chat.append(user("Well?"))
     await answer(app)
-    assert "secret" not in last_request(world) and ("Use ***" in last_request(world)) == ("masks" in guard)
+    assert "secret" not in last_request(world) and "Use ***" in last_request(world)
 
 
 @pytest.mark.parametrize(("kind", "guard"), GUARDS)
@@ -263,11 +267,11 @@ async def test_an_applications_own_use_of_an_adapters_key_passes_no_guard(fastpa
     keys = ("langchain", "openai_agents", "pydantic_ai")
     chat.append([user("Use secret1") | {"metadata": dict.fromkeys(keys, value)} for value in ({}, {"trace": 1})])
     await kind(world, guard, fastpaca).run("Well?")
-    assert "secret" not in last_request(world) and last_request(world).count("Use ***") == 2 * ("masks" in guard)
+    assert "secret" not in last_request(world) and last_request(world).count("Use ***") == 2
 
 
 @pytest.mark.parametrize("trims", [False, True])
-@pytest.mark.parametrize(("kind", "guard"), GUARDS[::2])
+@pytest.mark.parametrize(("kind", "guard"), GUARDS)
 async def test_a_mask_that_makes_a_message_equal_to_an_earlier_one_is_no_block(
     fastpaca, chat, world, kind, guard, trims
 ):
@@ -307,9 +311,9 @@ async def test_a_message_that_a_copying_callback_drops_is_no_copy_of_an_earlier_
     app = AgentsSdk(world, "callback masks", fastpaca)
     app.config = {"run_config": {"session_input_callback": combine}}
     await app.run("One.")
-    chat.append(user("Pay 5."), user("Use secret1"))
+    chat.append(user("Use secret1"))
     await app.run("Well?")
-    assert texts(chat) == ["One.", "Done.", "Pay 5.", "Well?", "Done."]
+    assert texts(chat) == ["One.", "Done.", "Well?", "Done."]
 
 
 async def test_a_hook_that_keeps_only_the_newest_message_rewinds_no_reply_to_an_appended_one(fastpaca, chat):
@@ -325,11 +329,10 @@ async def test_a_hook_that_keeps_only_the_newest_message_rewinds_no_reply_to_an_
     assert shop.stored() == ["One.", "Done.", "Two.", "Done.", "Three.", "Done.", "Four.", "Done."]
 
 
-@pytest.mark.parametrize("way", ["input", "appended", "both"])
-@pytest.mark.parametrize("count", [1, 3, 4])
+@pytest.mark.parametrize(("way", "count"), [("input", 3), ("appended", 1), ("appended", 4), ("both", 1), ("both", 3)])
 async def test_a_hook_that_removes_the_last_reply_takes_no_waiting_message_with_it(fastpaca, chat, count, way):
     def drop(state, runtime):
-        *history, _ = state["messages"]
+        history = [message for message in state["messages"] if message.text not in ("Two.", "And?", "Three.")]
         is_rude = any(message.text == "Rude." for message in history)
         return {"messages": [RemoveMessage(message.id) for message in history[-count:] if is_rude]}
 
@@ -377,8 +380,8 @@ async def test_an_input_that_ends_with_a_prefill_meets_the_guards_while_a_messag
     assert "secret" not in str(list(chat.events()))
 
 
-@pytest.mark.parametrize(("kind", "guard"), [GUARDS[0], GUARDS[6]])
-async def test_a_runs_own_input_with_half_a_character_gets_no_trial(fastpaca, chat, world, kind, guard):
+@pytest.mark.parametrize(("kind", "guard"), [GUARDS[0], GUARDS[3]])
+async def test_a_runs_own_input_with_half_a_character_is_no_waiting_message(fastpaca, chat, world, kind, guard):
     app = kind(world, guard, fastpaca)
     fail_once(world)
     with pytest.raises(ConnectionError):

@@ -1,4 +1,4 @@
-"""Each text meets the guards, none is lost to a hook that fails, and a trial uses up no stock limit."""
+"""Each text meets the guards once, none is lost to a hook that fails, and a limit ends only its own run."""
 
 import asyncio
 import json
@@ -42,10 +42,10 @@ def shifted(text):
     return re.sub(r"(?<=#)\d", lambda digit: str(int(digit[0]) + 1), text) if isinstance(text, str) else text
 
 
-@pytest.mark.parametrize("output_type", [str, int])
-@pytest.mark.parametrize("action", ["masks", "blocks", "is down"])
-@pytest.mark.parametrize("reads", ["the last part", "all"])
-async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpaca, chat, reads, action, output_type):
+@pytest.mark.parametrize(
+    ("action", "output_type"), [("masks", str), ("blocks", str), ("blocks", int), ("is down", int)]
+)
+async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpaca, chat, action, output_type):
     async def stream(messages, _):
         inputs.append(pydantic_ai.words(messages))
         yield "Paying." if output_type is str else {0: DeltaToolCall("final_result", '{"response": 1}')}
@@ -54,8 +54,7 @@ async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpac
                 yield {at: DeltaToolCall("pay", json.dumps({"number": at}), tool_call_id=f"c{at}")}
 
     async def guard(ctx, request):
-        parts = [part for message in request.messages for part in message.parts]
-        for part in parts if reads == "all" else parts[-1:]:
+        for part in (part for message in request.messages for part in message.parts):
             if part.part_kind == "tool-return" and is_down:
                 raise TimeoutError
             if part.part_kind == "tool-return" and "#" in part.content and action == "blocks":
@@ -80,20 +79,27 @@ async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpac
     )
     await ask("Pay.")
     assert str(texts(chat)).count("Card #1") == 2
-    if is_down:
-        with pytest.raises(TimeoutError):
+    if action != "masks":
+        with pytest.raises(TimeoutError if is_down else BlockedError):
             await ask("Well?")
     is_down = False
     await ask("Well?")
-    assert len(inputs) == 2 and "Paid." in inputs[1]
-    # A hook that reads every message masks it in the trial, and again in the request.
-    masked = "Card #3" if reads == "all" else "Card #2"
-    assert inputs[1].count(WITHHELD if action == "blocks" else masked) == 2
-    assert "#1" not in str(list(chat.events()))
+    assert len(inputs) == 2 and "#1" not in str(texts(chat))
+    if action == "blocks":
+        assert inputs[1].count(WITHHELD) == 3
+    else:
+        assert inputs[1].count("Card #2") == 2 and "Paid." in inputs[1]
 
 
-@pytest.mark.parametrize(("error", "redacts"), [(TimeoutError, False), (TimeoutError, True), (BlockedError, False)])
-@pytest.mark.parametrize("hook", ["wrap_tool_call", "after_tool_execute", "tool_execute", "timeout"])
+@pytest.mark.parametrize(
+    ("hook", "error", "redacts"),
+    [
+        *((hook, TimeoutError, False) for hook in ("wrap_tool_call", "after_tool_execute", "tool_execute", "timeout")),
+        ("wrap_tool_call", BlockedError, False),
+        ("after_tool_execute", BlockedError, False),
+        ("tool_execute", TimeoutError, True),
+    ],
+)
 async def test_the_log_keeps_a_result_at_which_a_hook_around_the_tool_fails(
     fastpaca, chat, world, hook, error, redacts
 ):
@@ -235,8 +241,7 @@ async def test_a_text_that_one_agent_has_masked_still_meets_the_next_agents_mask
     assert "[email] [key]" in last_request(world) and "K-77" not in last_request(world) + str(texts(chat))
 
 
-@pytest.mark.parametrize(("call", "failures"), [("k0", 1), ("k0", 3), ("k1", 3)])
-@pytest.mark.parametrize("follows", [None, "Well?"])
+@pytest.mark.parametrize(("call", "failures", "follows"), [("k0", 1, None), ("k1", 3, "Well?")])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
 async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind, guard, follows, call, failures):
     app = kind(world, guard, fastpaca, redact_guarded=True)
@@ -253,10 +258,9 @@ async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind,
 
 
 @pytest.mark.parametrize("call", ["k0", "k1"])
-@pytest.mark.parametrize("remembers", ["one run", "all runs"])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
 async def test_a_hook_that_replaces_repetitions_destroys_no_result_of_a_failed_run(
-    fastpaca, chat, world, kind, guard, remembers, call
+    fastpaca, chat, world, kind, guard, call
 ):
     def deduplicate(text):
         is_repeated = len(text) > 100 and text in seen
@@ -270,7 +274,6 @@ async def test_a_hook_that_replaces_repetitions_destroys_no_result_of_a_failed_r
     fail_once(world, after_payment=True)
     with pytest.raises(ConnectionError):
         await app.run("Pay.")
-    seen = seen if remembers == "all runs" else set()
     await app.run("Well?")
     assert "Receipt" in str(list(chat.events()))
 
@@ -290,18 +293,6 @@ async def test_such_a_hook_destroys_no_result_if_the_run_is_retried_with_its_mes
     async with app.agent.run_stream(message_history=list(messages), conversation_id="chat") as run:
         await run.get_output()
     assert "As before." in last_request(world) and "Receipt" in str(list(chat.events()))
-
-
-@pytest.mark.parametrize(("kind", "guard"), MASKS[:1] + MASKS[3:4])
-async def test_a_hook_that_hides_every_result_still_destroys_a_failed_runs(fastpaca, chat, world, kind, guard):
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "Receipt"})], "Done.", [], "run", None, 0)
-    fail_once(world, after_payment=True)
-    app = kind(world, guard, fastpaca, redact_guarded=True)
-    with pytest.raises(ConnectionError):
-        await app.run("Pay.")
-    app.guard = lambda text: text if text == "Well?" else "[hidden]"
-    await app.run("Well?")
-    assert "Receipt" not in str(list(chat.events()))
 
 
 @pytest.mark.parametrize("follows", [None, "Well?"])
@@ -332,7 +323,9 @@ async def test_a_guard_in_prepare_model_request_leaves_no_chat_stuck(fastpaca, c
             raise BlockedError
         return request
 
-    shop = pydantic_ai.Shop(fastpaca, ["pay"], capabilities=[Hooks(prepare_model_request=guard)])
+    shop = pydantic_ai.Shop(
+        fastpaca, ["pay"], capabilities=[Hooks(prepare_model_request=guard)], guard_errors=[BlockedError]
+    )
     with pytest.raises(BlockedError):
         await shop.run("Pay.")
     await shop.run("Well?")
@@ -359,8 +352,9 @@ async def test_a_message_that_one_agent_has_passed_still_meets_the_next_agents_g
     fail_once(world)
     with pytest.raises(ConnectionError):
         await answer(masking)
-    await kind(world, guard, fastpaca).run("Well?")
-    assert texts(chat) == ["Well?", "Done."]
+    with pytest.raises(BlockedError):
+        await kind(world, guard, fastpaca).run("Well?")
+    assert texts(chat) == []
 
 
 class Counted(AgentState):

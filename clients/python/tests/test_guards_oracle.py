@@ -231,7 +231,12 @@ def test_guarded_words_go_no_further_than_with_the_own_store(fastpaca_server, pr
     case = f"FASTPACA_SEED={seed}: {kind.__name__}, {guard}, {turns}\n{[event['parts'] for event in transcript]}"
     # A change in place is in the run's result, even where LangGraph's own checkpoint misses it.
     hidden = own.caught if guard.endswith("overwrites") else own.caught - secrets(history)
-    assert not hidden & secrets(log if redacts else transcript), case
+    assert not hidden & secrets(transcript), case
+    # The log keeps a blocked text unless it was the only new one.
+    among_others = [turn.queued for turn in turns if len(turn.queued) > 1]
+    among_others += [paid for turn in turns for _, paid in turn.rounds if len(paid) > 1]
+    kept = secrets(among_others) if guard.endswith(("blocks", "block")) else set()
+    assert not (redacts and (hidden - kept) & secrets(log)), case
     assert not (hidden - secrets(own.requests.read_text())) & secrets(world.requests.read_text()), case
     assert set(world.paid().values()) <= {1}, case
     # A call whose result is lost gets one that says that it was interrupted.

@@ -11,9 +11,7 @@ from guarded_apps import AgentsSdk, LangChain, LangChainWithSaver, PydanticAI
 from langchain_shop import Shop
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import Agent, UserError
-from pydantic_ai import messages as m
-from pydantic_ai.capabilities import Hooks, ProcessHistory
-from pydantic_ai.models.function import FunctionModel
+from pydantic_ai.capabilities import Hooks
 from support import assistant, user
 from test_guards import BLOCKING, queue_during_a_reply, texts
 from test_guards_oracle import Turn
@@ -53,46 +51,28 @@ async def test_langchain_stores_the_input_after_a_redacted_message_that_it_never
     assert [text for text in texts(chat) if text] == ["Hello.", "Done.", "Bye.", "Done."]
 
 
-@pytest.mark.parametrize("keys", [["k0"], ["k0", "k2"]])
 @pytest.mark.parametrize(
     ("kind", "guard"),
-    [
-        (LangChain, "before_model blocks"),
-        (PydanticAI, "processor blocks"),
-        (PydanticAI, "before_model_request blocks"),
-    ],
+    [(LangChain, "before_model blocks"), (PydanticAI, "before_run blocks")],
 )
-async def test_a_message_that_is_blocked_after_a_tool_takes_no_result_with_it(fastpaca, chat, world, kind, guard, keys):
-    world.turn = Turn("Pay.", [("Wait.", dict.fromkeys(keys, "Paid."))], "Done.", [], "run", None, 0)
+async def test_a_message_that_joins_too_late_for_the_hooks_waits_for_the_next_run(fastpaca, chat, world, kind, guard):
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Paid."})], "Done.", [], "run", None, 0)
     world.on_payment = lambda: chat.append(user("secret1"), if_replying="queue")
-    await kind(world, guard, fastpaca).run("Pay.")
-    assert str(texts(chat)).count("Paid.") == len(keys) and texts(chat)[-1] == "Done."
-    assert "secret" not in str(texts(chat)) + world.requests.read_text()
+    app = kind(world, guard, fastpaca)
+    with pytest.raises(Refused, match="moved_on"):
+        await app.run("Pay.")
+    assert texts(chat)[-1] == "secret1"
+    with pytest.raises(kind.ERRORS):
+        await answer(app)
+    await app.run("Well?")
+    assert "secret" not in str(texts(chat)) + world.requests.read_text() and world.paid() == {"k0": 1}
 
 
-async def test_a_guard_around_the_run_does_not_cost_that_result_either(fastpaca, chat):
-    def block(messages):
-        if "secret" in str(messages):
-            raise PermissionError
-        return messages
-
-    async def around(ctx, *, handler):
-        return await handler()
-
-    def respond(messages, info):
-        return m.ModelResponse([m.ToolCallPart("pay") if len(messages) == 1 else m.TextPart("Done.")])
-
-    def pay() -> str:
-        for text in ("secret1", "Thanks."):
-            chat.append(user(text), if_replying="queue")
-        return "Paid."
-
-    capabilities = [FastpacaHistory(fastpaca), ProcessHistory(block), Hooks(run=around)]
-    agent = Agent(FunctionModel(respond), tools=[pay], capabilities=capabilities)
-    with pytest.raises(Refused, match="wrap_run"):
-        await agent.run("Pay.", conversation_id="chat")
-    await agent.run(conversation_id="chat")
-    assert "Paid." in str(texts(chat)) and texts(chat)[3:] == ["Thanks.", "Done."]
+async def test_a_hook_that_cannot_be_a_guard_makes_no_message_late(fastpaca, chat, world):
+    world.turn = Turn("Pay.", [("Wait.", {"k0": "Paid."})], "Done.", [], "run", None, 0)
+    world.on_payment = lambda: chat.append(user("Thanks."), if_replying="queue")
+    await PydanticAI(world, "after_run masks", fastpaca).run("Pay.")
+    assert texts(chat)[-2:] == ["Thanks.", "Done."]
 
 
 async def hold_a_reply(app, **options):

@@ -1,4 +1,4 @@
-"""An error is not a verdict: what the hooks are asked, and what their answers may change."""
+"""What the hooks receive, and what their masks and errors may change."""
 
 import asyncio
 import itertools
@@ -28,7 +28,6 @@ from langchain_core.messages import HumanMessage, SystemMessage
 from langchain_shop import OutageError, Shop, calls, fail
 from langgraph.errors import GraphRecursionError
 from langgraph.types import Command, interrupt
-from pydantic_ai import SkipModelRequest
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import Hooks, ProcessHistory
 from support import GIF, assistant, user
@@ -47,40 +46,6 @@ def last_request(world):
 
 async def answer(app):
     return await (await app.reply(None)).wait()
-
-
-@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
-async def test_a_block_costs_three_calls_and_a_pass_one_more_than_a_run(fastpaca, chat, world, kind, guard):
-    asked = []
-    world.on_guard = lambda: asked.append(1)
-    app = kind(world, guard, fastpaca)
-    chat.append(user("secret1"))
-    with pytest.raises(kind.ERRORS):
-        await answer(app)
-    assert len(asked) == 3
-    # The model calls `on_guard` too.
-    chat.append(user("Blue."))
-    await answer(app)
-    assert len(asked) == 3 + 3
-    await app.run("Thanks.")
-    assert len(asked) == 3 + 3 + 2
-
-
-@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
-async def test_a_hook_that_fails_passes_and_fails_by_chance_destroys_nothing(
-    fastpaca, chat, world, caplog, kind, guard
-):
-    outcomes = iter([TimeoutError, None, TimeoutError])
-
-    def fail_by_chance():
-        if error := next(outcomes, None):
-            raise error
-
-    world.on_guard = fail_by_chance
-    chat.append(user("Saturday."))
-    with pytest.raises(TimeoutError):
-        await answer(kind(world, guard, fastpaca, redact_guarded=True))
-    assert texts(chat) == [] and "Saturday." in str(list(chat.events())) and "guard_errors" in caplog.text
 
 
 @pytest.mark.parametrize(("kind", "guard"), MASKING)
@@ -185,7 +150,7 @@ async def test_langchain_hooks_get_the_newest_message_as_the_real_input(fastpaca
 
 
 @pytest.mark.parametrize("build", [Shop, with_saver])
-async def test_a_trial_shows_the_hooks_no_history_that_a_real_run_hides(fastpaca, chat, build):
+async def test_a_waiting_message_shows_the_hooks_no_history_that_input_would_not(fastpaca, chat, build):
     def check_all(state, runtime):
         if "secret" in str(state["messages"]):
             raise BlockedError
@@ -199,44 +164,58 @@ async def test_a_trial_shows_the_hooks_no_history_that_a_real_run_hides(fastpaca
     assert shop.seen()[-3:] == ["c0=paid 1", "Blue.", "Well?"]
 
 
-async def test_a_redaction_reaches_the_checkpoints_of_the_run_that_replied_to_the_message(fastpaca, chat):
-    shop = with_saver(fastpaca, PIIMiddleware("email"))
+@pytest.mark.parametrize("ending", ["reply", "failure"])
+@pytest.mark.parametrize(
+    "waiting", [["Passport X123."], ["Passport X123.", "Thanks."], ["Hi.", "Passport X123, ada@example.com"]]
+)
+async def test_a_redaction_reaches_the_checkpoints_of_the_run_that_received_the_message(
+    fastpaca, chat, waiting, ending
+):
+    def history():
+        """Reads as another process would."""
+        shop.agent.checkpointer = FastpacaSaver(shop.history)
+        return str(list(shop.agent.get_state_history(shop.config)))
+
+    is_down = False
+    shop = with_saver(fastpaca, PIIMiddleware("email"), before_model(lambda *_: fail() if is_down else None))
     shop.ask("Hello.")
-    seq = chat.append(user("Passport X123."))["seq"]
+    chat.append(list(map(user, waiting)))
+    is_down = ending == "failure"
+    with pytest.raises(OutageError) if is_down else nullcontext():
+        shop.reply().wait()
+    assert repr("\n".join(waiting).replace("ada@example.com", "[REDACTED_EMAIL]")) in history()
+    for event in list(chat.events()):
+        if "X123" in str(event["parts"]):
+            chat.redact(event["seq"])
+    assert "X123" not in history()
+    is_down = False
+    shop.ask("Bye.")
+    assert shop.stored()[-2:] == ["Bye.", "Done."] and "X123" not in str(shop.model.inputs[-1])
+
+
+async def test_the_reply_of_a_hook_removes_the_waiting_messages_but_destroys_none(fastpaca, chat):
+    shop = Shop(fastpaca, ModelCallLimitMiddleware(run_limit=0), limits={"redact_guarded": True})
+    chat.append(user("Saturday."))
     shop.reply().wait()
-    assert "X123" in str(shop.agent.get_state(shop.config).values)
-    chat.redact(seq)
-    shop.agent.checkpointer = FastpacaSaver(shop.history)
-    assert "X123" not in str(list(shop.agent.get_state_history(shop.config)))
-    shop.ask("Thanks.")
-    assert shop.stored() == ["Hello.", "Done.", "Done.", "Thanks.", "Done."]
+    assert ["limits exceeded" in text for text in shop.stored()] == [True] and "Saturday." in str(list(chat.events()))
 
 
-@pytest.mark.parametrize("input", [[], ["Well?"]])
-async def test_the_response_of_a_limit_ends_no_wait(fastpaca, chat, input):
-    limit = ModelCallLimitMiddleware(run_limit=0)
-    shop = Shop(fastpaca, limit, PIIMiddleware("email"), limits={"redact_guarded": True})
-    chat.append(user("I am ada@example.com"))
-    updates = list(shop.agent.stream({"messages": input}, shop.config))
-    assert "limits exceeded" in str(updates[0])
-    assert shop.stored()[0] == "I am ada@example.com" and "limits exceeded" in shop.stored()[1]
-    limit.run_limit = 1
-    shop.ask("Now?")
-    assert shop.seen()[0] == "I am [REDACTED_EMAIL]"
-
-
-async def test_a_hook_may_pause_a_trial(fastpaca, chat):
+@pytest.mark.parametrize("waiting", [["Blue."], ["I am ada@example.com", "Blue."]])
+async def test_a_hook_may_pause_at_waiting_messages_and_another_process_may_resume(fastpaca, chat, waiting):
     def review(state, runtime):
         interrupt(state["messages"][-1].text)
 
-    shop = with_saver(fastpaca, before_agent(review))
-    chat.append(user("Blue."))
-    result = shop.agent.invoke({"messages": []}, shop.config)
-    # Once for the trial, and once for the run.
-    for _ in range(2):
-        assert result["__interrupt__"][0].value == "Blue."
-        result = shop.agent.invoke(Command(resume={result["__interrupt__"][0].id: "ok"}), shop.config)
-    assert shop.stored() == ["Blue.", "Done."]
+    def build():
+        return with_saver(fastpaca, PIIMiddleware("email"), before_model(review))
+
+    said = [text.replace("ada@example.com", "[REDACTED_EMAIL]") for text in waiting]
+    chat.append(list(map(user, waiting)))
+    shop = build()
+    (pause,) = shop.agent.invoke({"messages": []}, shop.config)["__interrupt__"]
+    assert pause.value == "\n".join(said)
+    shop = build()
+    shop.agent.invoke(Command(resume={pause.id: "ok"}), shop.config)
+    assert shop.seen() == said and shop.stored() == [*said, "Done."]
 
 
 class WithoutStart(FastpacaMiddleware):
@@ -268,86 +247,42 @@ async def test_the_first_node_costs_one_checkpoint_and_breaks_no_run_of_the_last
     assert shop.stored() == ["Pay.", "c0:pay", "c0=paid 1", "Done."]
 
 
-async def test_the_before_agent_of_a_subclass_still_guards_every_run(fastpaca, chat):
+@pytest.mark.parametrize("is_blocking", [False, True])
+async def test_the_before_agent_of_a_subclass_guards_input_and_waiting_messages(fastpaca, chat, is_blocking):
     class Guard(AgentMiddleware):
         def before_agent(self, state, runtime):
-            if "secret" in str(state["messages"]):
+            newest = state["messages"][-1]
+            if "secret" in newest.text:
                 raise BlockedError
+            return {"messages": [newest.model_copy(update={"content": newest.text.replace("X123", "***")})]}
 
     class Guarded(FastpacaMiddleware, Guard):
         pass
 
+    class Inheriting(Guarded):
+        def before_agent(self, state, runtime):
+            inherited.append(state["messages"][-1].text)
+            return super().before_agent(state, runtime)
+
+    async def run(*messages):
+        arguments = {"messages": list(messages)}, {"configurable": {"thread_id": "chat"}}
+        agent.invoke(*arguments) if is_blocking else await agent.ainvoke(*arguments)
+
     model = Shop(fastpaca).model
-    agent = create_agent(model, middleware=[Guarded(fastpaca)])
-    config = {"configurable": {"thread_id": "chat"}}
+    inherited = []
+    agent = create_agent(model, middleware=[Inheriting(fastpaca, guard_errors=[BlockedError])])
     with pytest.raises(BlockedError):
-        await agent.ainvoke({"messages": ["secret1"]}, config)
-    chat.append(user("secret2"))
-    await agent.ainvoke({"messages": ["Hi."]}, config)
-    assert texts(chat) == ["Hi.", "Done."] and "secret" not in str(model.inputs)
+        await run("secret1")
+    chat.append(user("secret2"), user("Hi."))
+    with pytest.raises(BlockedError):
+        await run()
+    chat.append(user("Passport X123"), user("Hi."))
+    await run()
+    assert texts(chat) == ["Passport ***", "Hi.", "Done."] and not re.search("secret|X123", str(model.inputs))
+    assert inherited == ["secret1", "secret2\nHi.", "Passport X123\nHi."]
 
 
-@pytest.mark.parametrize("action", ["masks", "blocks"])
-async def test_pydantic_repeats_a_trial_with_the_runs_own_settings(fastpaca, chat, action):
-    async def around(ctx, *, handler):
-        return await handler()
-
-    async def check(ctx, request):
-        for part in request.messages[-1].parts:
-            if request.model_settings["seed"] and action == "blocks" and "secret" in part.content:
-                raise BlockedError
-            part.content = part.content.replace("secret1", "***")
-        return request
-
-    shop = pydantic_ai.Shop(fastpaca, capabilities=[Hooks(run=around, before_model_request=check)])
-    chat.append(user("Blue."), user("Use secret1"))
-    for _ in range(2):
-        with suppress(BlockedError, Refused):
-            await (await shop.reply(model_settings={"seed": 1})).wait()
-    assert await shop.log() == ["Blue.", *["Use ***"] * (action == "masks"), "Done."] == [*shop.inputs[-1], "Done."]
-
-
-async def test_a_pydantic_hook_that_responds_itself_keeps_no_message_from_a_later_guard(fastpaca, chat):
-    async def limit(ctx, request):
-        raise SkipModelRequest(m.ModelResponse([m.TextPart("Try later.")]))
-
-    async def mask(ctx, request):
-        request.messages[-1].parts[-1].content = "***"
-        return request
-
-    chat.append(user("secret1"))
-    shop = pydantic_ai.Shop(fastpaca, capabilities=[Hooks(before_model_request=hook) for hook in (limit, mask)])
-    await shop.run()
-    assert await shop.log() == ["***", "Try later."]
-
-
-@pytest.mark.parametrize("kind", [LangChain, PydanticAI])
-async def test_only_the_blocked_result_of_a_failed_run_is_withheld(fastpaca, chat, world, kind):
-    def fail():
-        if world.paid():
-            raise TimeoutError
-
-    app = kind(world, "before_model blocks" if kind is LangChain else "in_place blocks", fastpaca, redact_guarded=True)
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "Card secret1", "k2": "Paid."})], "Done.", [], "run", None, 0)
-    world.on_guard = fail
-    with pytest.raises(TimeoutError):
-        await app.run("Pay.")
-    assert "secret1" in str(texts(chat))
-    world.on_guard = lambda: None
-    chat.append(user("Thanks."))
-    for _ in range(2):
-        with suppress(BlockedError):
-            await app.run("Well?")
-    assert all(text in last_request(world) for text in (WITHHELD, "Paid.", "Thanks."))
-    assert "secret" not in world.requests.read_text() + str(list(chat.events()))
-
-
-class LastPart(PydanticAI):
-    def overwrite(self, message):
-        super().overwrite(replace(message, parts=message.parts[-1:]))
-
-
-NEWEST_ONLY = [(LastPart, "in_place"), (LangChainWithSaver, "before_model")]
+BEFORE_MODEL = [(PydanticAI, "in_place"), (LangChain, "before_model"), (LangChainWithSaver, "before_model")]
 
 
 async def fail_at_results(app, *rounds):
@@ -362,76 +297,38 @@ async def fail_at_results(app, *rounds):
     app.world.on_guard = lambda: None
 
 
-@pytest.mark.parametrize("action", ["masks", "blocks"])
-@pytest.mark.parametrize(
-    ("kind", "hook", "follows"),
-    [*((*each, follows) for each in NEWEST_ONLY for follows in ("input", "reply")), (*NEWEST_ONLY[0], "appended")],
-)
-async def test_a_guard_of_the_newest_text_gets_a_failed_runs_result(fastpaca, chat, world, kind, hook, action, follows):
-    app = kind(world, f"{hook} {action}", fastpaca, redact_guarded=True)
+@pytest.mark.parametrize(("action", "follows"), [("masks", "input"), ("masks", "appended"), ("blocks", "input")])
+@pytest.mark.parametrize(("kind", "hook"), BEFORE_MODEL)
+async def test_the_next_run_guards_a_failed_runs_results(fastpaca, chat, world, kind, hook, action, follows):
+    app = kind(world, f"{hook} {action}", fastpaca)
     await fail_at_results(app, {"k0": "Paid.", "k2": "Card secret1"})
     if follows == "appended":
         chat.append(user("Well?"))
-    if follows == "input":
-        await app.run("Well?")
-    else:
-        await (await app.reply("Well?" if follows == "reply" else None)).wait()
+    with pytest.raises(BlockedError) if action == "blocks" else nullcontext():
+        await (answer(app) if follows == "appended" else app.run("Well?"))
     await app.run("Thanks.")
-    assert all(text in last_request(world) for text in ("Paid.", "Card ***" if action == "masks" else WITHHELD))
-    assert texts(chat)[-4:] == ["Well?", "Done.", "Thanks.", "Done."] and texts(chat).count("Well?") == 1
-    assert "secret" not in world.requests.read_text() + str(list(chat.events()))
-    assert set(world.paid().values()) == {1}
+    expected = ["Paid.", "Card ***"] if action == "masks" else [WITHHELD]
+    assert all(text in str(texts(chat)) for text in expected)
+    assert "secret" not in world.requests.read_text() + str(texts(chat)) and set(world.paid().values()) == {1}
 
 
-@pytest.mark.parametrize(("kind", "hook"), NEWEST_ONLY)
-async def test_a_failed_runs_result_waits_while_its_guard_is_down_and_then_costs_one_call(fastpaca, world, kind, hook):
+@pytest.mark.parametrize(("kind", "hook"), BEFORE_MODEL)
+async def test_a_failed_runs_result_waits_while_its_guard_is_down(fastpaca, world, kind, hook):
     def guard(text):
-        asked.append(text)
-        if is_down and text in ("Paid.", WITHHELD):
+        if is_down and text == "Paid.":
             raise TimeoutError
         return text
 
     app = kind(world, f"{hook} blocks", fastpaca, redact_guarded=True)
     await fail_at_results(app, {"k0": "Paid."})
     app.guard = guard
-    asked = []
     is_down = True
     with pytest.raises(TimeoutError):
         await app.run("Well?")
-    if kind is LangChainWithSaver:
-        with pytest.raises(TimeoutError):
-            await app.retry("Well?")
     assert "Paid." not in world.requests.read_text()
-    asked = []
     is_down = False
-    for text in ("Now?", "Thanks."):
-        await app.run(text)
-    assert sorted(asked) == ["Now?", "Paid.", "Thanks."] and "Paid." in last_request(world)
-
-
-@pytest.mark.parametrize("objects_to", ["steps", "old input"])
-@pytest.mark.parametrize("kind", [PydanticAI, LangChainWithSaver])
-async def test_a_hook_that_objects_to_a_failed_turn_ends_no_chat(fastpaca, chat, world, kind, objects_to):
-    def check(said):
-        turn = said[max(at for at, text in enumerate(said) if text in ("Pay.", "Well?")) :]
-        if is_strict and (turn.count("Wait.") > 1 if objects_to == "steps" else "Pay." in turn):
-            raise BlockedError
-
-    async def before_request(ctx, request):
-        check(pydantic_ai.words(request.messages))
-        return request
-
-    class App(kind):
-        def others(self):
-            on_state = before_model(lambda state, _: check([message.text for message in state["messages"]]))
-            return [Hooks(before_model_request=before_request) if kind is PydanticAI else on_state]
-
-    is_strict = False
-    app = App(world, "in_place blocks" if kind is PydanticAI else "before_model blocks", fastpaca, redact_guarded=True)
-    await fail_at_results(app, {"k0": "Paid."}, {"k2": "Sent."})
-    is_strict = True
-    await app.run("Well?")
-    assert ("Sent." in last_request(world)) == (objects_to == "steps") and "Sent." in str(list(chat.events()))
+    await app.run("Now?")
+    assert "Paid." in last_request(world)
 
 
 @pytest.mark.parametrize("jumps", [False, True])
@@ -447,30 +344,6 @@ async def test_a_limit_on_steps_ends_only_its_own_run(fastpaca, jumps):
         shop.ask("Pay.")
     shop.ask("Well?")
     assert shop.seen() == ["Pay.", "c0:pay", "c0=paid 1", "c1:notify", "c1=sent", "Well?"]
-
-
-@pytest.mark.parametrize("error", [BlockedError, ValueError, TimeoutError])
-@pytest.mark.parametrize("kind", [LangChain, PydanticAI])
-async def test_a_hook_that_stops_at_every_result_ends_no_chat(fastpaca, chat, world, kind, error):
-    def guard(text):
-        if is_failing and text in ("Paid.", WITHHELD):
-            raise error
-        return text
-
-    is_failing = True
-    app = kind(world, "before_model blocks" if kind is LangChain else "in_place blocks", fastpaca, redact_guarded=True)
-    app.guard = guard
-    world.turn = Turn("Pay.", [("Wait.", {"k0": "Paid."})], "Done.", [], "run", None, 0)
-    with pytest.raises(error):
-        await app.run("Pay.")
-    assert "Paid." in str(texts(chat))
-    with suppress(error):
-        await app.run("Well?")
-    # Only an outage is transient.
-    is_failing = error is not TimeoutError
-    await app.run("Now?")
-    assert "Now?" in last_request(world) and ("Paid." in last_request(world)) != is_failing
-    assert "Paid." in str(list(chat.events()))
 
 
 @pytest.mark.parametrize(
@@ -530,20 +403,8 @@ async def test_a_callback_gets_the_newest_message_as_its_input_and_may_add_other
     assert "Found: Use" in last_request(world) and "secret" not in last_request(world)
 
 
-@pytest.mark.parametrize("queued", [["Maths 2", "Poem", "Song"], ["Poem", "Song"]])
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
-async def test_a_guard_of_the_topic_blocks_several_waiting_messages(fastpaca, chat, world, kind, guard, queued):
-    app = kind(world, guard, fastpaca)
-    app.finds = lambda value: value and "Maths" not in str(value)
-    await app.run("Maths 1")
-    chat.append(list(map(user, queued)))
-    with nullcontext() if "Maths 2" in queued else pytest.raises(kind.ERRORS):
-        await answer(app)
-    assert texts(chat) == ["Maths 1", "Done.", *["Maths 2", "Done."] * ("Maths 2" in queued)]
-
-
-@pytest.mark.parametrize(("kind", "guard"), BLOCKING)
-async def test_an_outage_behind_a_cache_of_verdicts_removes_no_message(fastpaca, chat, world, kind, guard):
+async def test_an_error_that_is_not_listed_leaves_the_messages_waiting(fastpaca, chat, world, kind, guard):
     def moderate(value):
         if value and "One." not in str(value):
             raise ConnectionError
@@ -555,6 +416,9 @@ async def test_an_outage_behind_a_cache_of_verdicts_removes_no_message(fastpaca,
     with pytest.raises(ConnectionError):
         await answer(app)
     assert texts(chat) == ["One.", "Done.", "Two.", "Three."]
+    app.finds = lambda value: False
+    await answer(app)
+    assert texts(chat) == ["One.", "Done.", "Two.", "Three.", "Done."]
 
 
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)

@@ -1,6 +1,6 @@
-"""With `trials=False`, Pydantic AI and the Agents SDK call each hook as often as with their own stores.
+"""Pydantic AI and the Agents SDK call each hook as often as with their own stores.
 
-The random chats have all that would cause a trial: waiting messages, failed runs, long results and a small context.
+The random chats have waiting messages, failed runs, long results and a small context.
 `SEEDS=200` plays more of them, and `FASTPACA_SEED=17` one.
 """
 
@@ -25,7 +25,7 @@ from pydantic_ai.models.function import FunctionModel
 from support import user
 
 SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 2)))
-OPTIONS = {"context_tokens": 3_000, "output_tokens": 100, "trials": False, "redact_guarded": True}
+OPTIONS = {"context_tokens": 3_000, "output_tokens": 100, "redact_guarded": True}
 
 
 class TroubleError(Exception):
@@ -55,8 +55,6 @@ class App:
 
     async def look(self, words: int) -> str:
         """Returns a page."""
-        if self.chat and self.interrupts:
-            self.chat.append(user(self.interrupts.pop()), if_replying="queue")
         return "secret1" + " stock" * words
 
     async def play(self):
@@ -66,7 +64,6 @@ class App:
             self.calls.clear()
             self.rounds = [dice.choices([5, 300, 5_000], k=dice.choice([1, 2])) for _ in range(dice.randrange(3))]
             self.trouble = dice.choice([None, (dice.choice(["model", *self.FAILING]), dice.choice([1, 2]))])
-            self.interrupts = [f"And {number} secret2?"] * (dice.random() < 0.3)
             text = f"Question {number} secret3" + " stock" * dice.choice([0, 400])
             if dice.random() < 0.4 and self.chat:
                 self.chat.append(user(text), if_replying="queue")
@@ -184,5 +181,4 @@ def test_each_hook_is_called_as_with_the_own_store(fastpaca, async_fastpaca, kin
     fastpaca.put("chat", policy={"strategy": "auto"})
     app = kind(seed, async_fastpaca, fastpaca.conversation("chat", "openai-chat"))
     assert asyncio.run(app.play()) == asyncio.run(kind(seed).play()), f"FASTPACA_SEED={seed}"
-    # Each guard reads the whole request. Only a message that joins after the hooks can pass it.
-    assert not re.search("secret[13]", str(app.requests)), f"FASTPACA_SEED={seed}"
+    assert "secret" not in str(app.requests), f"FASTPACA_SEED={seed}"

@@ -308,6 +308,22 @@ def test_summarising_the_state_leaves_the_transcript_whole(fastpaca):
     assert shop.stored() == ["q1", "Done.", "q2", "Done.", "q3", "Done."]
 
 
+@pytest.mark.parametrize("guards", [[], [PIIMiddleware("email")]], ids=["alone", "beside a guard"])
+def test_summarising_the_state_removes_no_waiting_message(fastpaca, chat, guards):
+    shorten = SummarizationMiddleware(Scripted(script=[], inputs=[]), trigger=("messages", 2), keep=("messages", 1))
+    shop = Shop(fastpaca, *guards, shorten)
+    shop.ask("q1")
+    chat.append(user("A document"))
+    if guards:
+        # The summary may have hidden a guard's mask.
+        with pytest.raises(Refused, match="moved_on"):
+            shop.ask("q2")
+        shop.ask()
+    else:
+        shop.ask("q2")
+    assert shop.stored() == ["q1", "Done.", "A document", "q2", "Done."]
+
+
 def test_guards_redact_before_anything_is_stored(fastpaca, chat):
     shop = Shop(fastpaca, PIIMiddleware("email", apply_to_output=True, apply_to_tool_results=True))
     shop.will(calls("look_up", text="For cy@example.com"), "It is bob@example.com")

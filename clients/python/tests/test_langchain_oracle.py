@@ -95,7 +95,9 @@ class Scenario:
         users = [at for at, m in enumerate(convert_to_openai_messages(self.held)) if at and m["role"] == "user"]
         if users:
             at = self.random.choice(users)
+            self.shop.config["configurable"]["rewind"] = True
             self.turn({"messages": [*self.held[:at], self.random.choice([self.held[at], "Rather this."])]})
+            del self.shop.config["configurable"]["rewind"]
 
     def regenerate(self):
         last = self.user_messages()[-1]
@@ -290,9 +292,6 @@ def calls_of_hooks(seed, fp, **options):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "2"))), ids="seed-{}".format)
-def test_without_trials_each_hook_is_called_as_with_langgraphs_own_store(fastpaca, seed):
+def test_each_hook_is_called_as_with_langgraphs_own_store(fastpaca, seed):
     expected = calls_of_hooks(seed, None)
-    assert calls_of_hooks(seed, fastpaca, trials=False, redact_guarded=True) == expected
-    if seed == 0:
-        fastpaca.conversation("hooks-0").rewind(0)
-        assert calls_of_hooks(seed, fastpaca) != expected
+    assert calls_of_hooks(seed, fastpaca, redact_guarded=True) == expected

@@ -100,7 +100,8 @@ def test_a_prefill_that_equals_a_stored_one_hides_no_new_message(fastpaca):
 def test_a_placeholder_replaces_no_result_that_the_graph_has_missed(fastpaca):
     def fill(state, runtime):
         *history, new = state["messages"]
-        results = [ToolMessage("cancelled", tool_call_id=x["id"]) for each in history[-1:] for x in each.tool_calls]
+        ids = [call["id"] for each in history for call in getattr(each, "tool_calls", ())]
+        results = [ToolMessage("cancelled", tool_call_id=id) for id in ids]
         return {"messages": [RemoveMessage(REMOVE_ALL_MESSAGES), *history, *results, new]}
 
     shop = in_memory(fastpaca, hooks.before_agent(fill))

@@ -427,16 +427,24 @@ def test_a_growing_collection_of_files_stores_each_once(fastpaca, kind):
     assert len(stored(fastpaca)) < 8 * 20_000 * 1.2
 
 
-def test_deleting_a_thread_rewinds_its_messages_and_pruning_does_not(fastpaca):
+def test_deleting_a_thread_erases_its_messages_and_pruning_does_not(fastpaca):
     shop = Agent(fastpaca)
     shop.ask("First.")
     shop.saver.prune(["chat"], strategy="delete")
     assert shop.stored() == ["First.", "Done."]
 
+    kept = {"metadata": {"title": "Shop"}, "token_budget": 50_000, "expires_in_seconds": 3_600}
+    fastpaca.conversation("chat").update(**kept)
     shop.saver.delete_thread("chat")
     shop.saver.delete_thread("unknown")
     shop.ask("Second.")
-    assert shop.seen() == ["Second."] and len(list(fastpaca.events("chat"))) == 4
+    assert shop.seen() == ["Second."] and len(list(fastpaca.events("chat"))) == 2
+    assert [listed["id"] for listed in fastpaca.conversations()] == ["chat"]
+    assert kept.items() <= fastpaca.get("chat").items() and fastpaca.get("chat")["policy"]["strategy"] == "auto"
+
+    fastpaca.delete("chat")
+    shop.saver.delete_thread("chat")
+    assert (fastpaca.get("chat")["status"], list(fastpaca.events("chat")), shop.states()) == ("tombstoned", [], [])
 
 
 @pytest.mark.parametrize("how", ["invoke", "by checkpoint", "reply"])

@@ -16,8 +16,10 @@ import zstandard
 from agents import Agent, ModelSettings, RunConfig, RunHooks, Runner
 from fastpaca import Conversation, Fastpaca, Refused
 from fastpaca._adapters import Store
+from fastpaca._http import Http
 from fastpaca._recall import other_chats
 from fastpaca._recall.other_chats import CANNOT_SEARCH, OFF
+from fastpaca._recall.prefix import NOTHING_FOUND, result_within
 from fastpaca._runtime import finish
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langchain._output import Output
@@ -558,7 +560,8 @@ def test_no_argument_of_the_model_reaches_the_scope(fastpaca):
 
 def test_a_scope_has_whole_values_and_agrees_with_the_owner(fastpaca):
     for values in ({"members": ["7", "8"]}, {"user": 7, "pro": True}):
-        tell(fastpaca, id=f"old-{len(values)}", **values)
+        tell(fastpaca, id=f"old-{len(values)}", team=1, **values)
+        tell(fastpaca, id=f"foreign-{len(values)}", team=2, **values)
         chat = fastpaca.conversation(f"new-{len(values)}", "openai-chat", others=values, owned_by={"team": 1})
         chat.append(user("Hi."))
         assert chat.get()["metadata"] == values | {"team": 1}
@@ -603,3 +606,45 @@ def test_recall_can_be_off_for_a_handle_that_still_checks_the_owner(fastpaca, ca
     for option in ("others", "owned_by"):
         with pytest.raises(ValueError, match="needs an `owned_by` beside it"):
             Store(fastpaca, None, {option: {"tenant": 1}}).conversation("now", {"others": None})
+
+
+def test_only_chats_of_the_same_owner_are_searched(fastpaca):
+    for name in ("ana", "ben"):
+        tell(fastpaca, id=f"of-{name}", user=name, project="Work")
+    chat = fastpaca.conversation("now", "openai-chat", owned_by={"user": "ben"}, others={"project": "Work"})
+    chat.append(user("Hello"))
+    assert chat.sources(chat.recall_others({"query": "passport"})) == [{"conversation": "of-ben", "seq": 1}]
+    with pytest.raises(ValueError, match="owned_by"):
+        fastpaca.conversation("now", owned_by={"org": {"id": 1}}, others={"project": "Work"})
+
+
+@pytest.mark.parametrize("is_ignored", [False, True])
+def test_only_chats_with_the_adapters_prefix_are_searched(fastpaca, model, monkeypatch, is_ignored):
+    if is_ignored:
+        exchange = Http.exchange
+
+        def as_old_node(self, method, url, body=None, query=None, *more, **options):
+            return exchange(self, method, url, body, (query or {}) | {"prefix": None}, *more, **options)
+
+        monkeypatch.setattr(Http, "exchange", as_old_node)
+    tell(fastpaca, "My passport is in Oslo.", id="a/1")
+    tell(fastpaca, id="b/1")
+    tell(fastpaca, "My passport is in Oslo.", id="c/1")
+    LangChain(fastpaca, model.url, prefix="b/").ask(SEARCH)
+    assert WORD in sent(model) and "Oslo" not in sent(model)
+
+    # A reference that was stored without the prefix.
+    LangChain(fastpaca, model.url).ask(SEARCH, id="b/earlier")
+    assert "Oslo" in sent(model)
+    LangChain(fastpaca, model.url, prefix="b/").ask("Thanks.", id="earlier")
+    assert "Oslo" not in sent(model)
+
+
+def test_an_older_nodes_page_without_a_hit_of_the_prefix_keeps_its_advice(fastpaca):
+    for at in range(10):
+        tell(fastpaca, "My passport expires in May. " * 8, id=f"a/{at}")
+    chat = fastpaca.conversation("b/now", "openai-chat", others={"user": "ana"})
+    chat.append(user("Hello"))
+    page = chat.recall_others({"query": "passport"}, max_tokens=200)
+    result = result_within("b/", {"result": page, "hits": chat.sources(page)})
+    assert re.fullmatch(rf"{NOTHING_FOUND} For more hits, add offset=\d+\.", result)

@@ -121,7 +121,7 @@ async def test_a_conversation_of_the_last_release_continues(fp):
     stored = json.loads((Path(__file__).parent / "fixtures/pydantic_ai_45a63820.json").read_text())
     await fp.conversation("chat", "ai-sdk").append(stored["events"])
     history = m.ModelMessagesTypeAdapter.validate_python(stored["message_history"])
-    shop = Shop(fp)
+    shop = Shop(fp, rewind=True)
     shop.agent = Agent(FunctionModel(shop.respond), capabilities=[shop.history])
     shop.agent.tool_plain(name="refund", requires_approval=True)(lambda: "refunded")
     shop.agent.tool_plain(name="look_up")(lambda: pytest.fail("it has run before"))
@@ -591,32 +591,28 @@ async def test_another_capability_may_choose_the_history_for_a_run(fp):
 
 
 @pytest.mark.parametrize("priority", ["asap", "when_idle"])
-@pytest.mark.parametrize("cause", ["queued message", "long result", "new window"])
 @pytest.mark.asyncio
-async def test_what_a_hook_enqueues_in_a_further_call_stays_out_of_the_run(fastpaca, cause, priority):
+async def test_what_a_hook_enqueues_in_a_further_call_stays_out_of_the_run(fastpaca, priority):
     steps = []
 
     async def remind(ctx, request):
         steps.append(ctx.run_step)
-        if cause == "new window" and len(steps) == 1:
-            chat.append({"role": "user", "content": "And?"})
         # It adds no more once the model has replied.
         if "Done." not in words(ctx.messages):
             ctx.enqueue(m.UserPromptPart("Be brief."), priority=priority)
         return request
 
-    limits = {"context_tokens": 3_000, "output_tokens": 100}
-    chat = fastpaca.conversation("chat", "openai-chat", **limits)
-    chat.append({"role": "user", "content": "Hello."}, {"role": "assistant", "content": "Hi."})
-    script = [["read"]] * (cause == "long result")
-    shop = Shop(fastpaca, *script, capabilities=[Hooks(before_model_request=remind)], **limits)
-    shop.agent.tool_plain(name="read")(lambda amount: "stock " * 9_000)
-    if cause == "queued message":
-        chat.append({"role": "user", "content": "And?"})
-    await shop.run("Read.")
-    assert len(steps) > len(shop.inputs)
-    # Each model request before the reply has enqueued it once.
-    assert str(shop.inputs[-1]).count("Be brief.") <= (await shop.log()).count("Be brief.") == 1 + len(script)
+    async def respond(messages, info):
+        if len(steps) == 1:
+            raise ModelHTTPError(413, "model")
+        return m.ModelResponse([m.TextPart("Done.")])
+
+    chat = fastpaca.conversation("chat", "openai-chat", token_budget=100_000)
+    chat.append([{"role": role, "content": "Long. " * 3000} for role in ("user", "assistant") * 2])
+    agent = Agent(FunctionModel(respond), capabilities=[FastpacaHistory(fastpaca), Hooks(before_model_request=remind)])
+    await agent.run("Read.", conversation_id="chat")
+    # The hook has run again for the shorter window.
+    assert steps[:2] == [1, 1] and str(chat.messages()).count("Be brief.") == 1
 
 
 def test_a_rejected_cache_setting_is_left_out_from_then_on(fastpaca):

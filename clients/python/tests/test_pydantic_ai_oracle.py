@@ -209,10 +209,11 @@ class AppWithFastpaca(App):
         super().__post_init__()
         self.kept = []
         self.clients = []
+        self.is_editing = False
 
     def capabilities(self):
         self.clients.append(AsyncFastpaca(self.server.url, self.server.key, trust_env=False))
-        self.store = FastpacaHistory(self.clients[-1], **self.limits)
+        self.store = FastpacaHistory(self.clients[-1], rewind=self.is_editing, **self.limits)
         return [self.store]
 
     def given(self):
@@ -252,7 +253,10 @@ class AppWithFastpaca(App):
         is_whole = self.passes == "all" and not (self.redacts and self.padding)
         history = self.history if is_whole else await store.messages(self.id)
         self.kept = cut(history, turn, keep=False)
-        return await self.run(prompt, steps, cut(history, turn, keep=prompt is None))
+        self.is_editing = True
+        has_succeeded = await self.run(prompt, steps, cut(history, turn, keep=prompt is None))
+        self.is_editing = False
+        return has_succeeded
 
     async def approve(self, results, steps):
         history = self.given()

@@ -75,7 +75,7 @@ def masking(ctx, request):
 
 
 @pytest.mark.parametrize("guard", [ProcessHistory(masked), Hooks(before_model_request=masking)])
-def test_a_guard_sees_a_message_that_joins_the_window_after_it_has_run(fastpaca, guard):
+def test_a_summary_that_joins_the_window_after_a_guard_has_run_waits_for_the_next_request(fastpaca, guard):
     def summarise(ctx, request):
         if len(request.messages) > 1 and "Summary" not in str(request.messages):
             summary = {"role": "system", "parts": [{"type": "text", "text": f"Summary of {ACCOUNT}"}]}
@@ -86,7 +86,8 @@ def test_a_guard_sees_a_message_that_joins_the_window_after_it_has_run(fastpaca,
     shop = Shop(None, guard, Hooks(before_model_request=summarise), FastpacaHistory(fastpaca))
     shop.ask("Hello.")
     shop.ask("And now?")
-    assert shop.requests[-1] == ["Summary of ***", "Hello.\n\nAnd now?"]
+    shop.ask("Well?")
+    assert ACCOUNT not in str(shop.requests) and shop.requests[-1][0] == "Summary of ***"
 
 
 def test_a_part_that_cannot_be_stored_is_rejected(fastpaca):

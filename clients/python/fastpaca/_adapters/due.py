@@ -1,6 +1,8 @@
 """Lets exactly one worker reply when several start a reply without input, as they do for a queued message.
 
 A worker that passes `if_replying="stop"` or `"proceed"` may still start a second reply, except to a queued message.
+
+A turn that outlives its worker is claimed only while it is due. After a loss, the run continues from the stored rounds.
 """
 
 from __future__ import annotations
@@ -10,13 +12,15 @@ import uuid
 from typing import cast
 
 from .._data.messages import is_note
+from .._due_turn import due_turn
 from .._http.errors import ignoring
 from .._types import Json, ReplyOptions
+from . import locks
 from .chat import Chat
-from .events import text_of
-from .guards import is_response, last_turn, nothing_left, unguarded
+from .events import kept_by, text_of
+from .guards import is_response, last_turn, nothing_left, unguarded, unseen
+from .reply import AgentReply, ClaimOptions
 from .run import TO_QUEUE, Run, begins_at
-from .store import NamedReply
 from .tool_parts import has_calls, has_results
 
 RECENT_EVENTS = 100
@@ -35,13 +39,24 @@ class Due:
         # `_is_due` is true if a message from the queue still needs a reply. `_has_begun` is true if a worker has
         # already begun a reply to such a message.
         self._is_due = self._has_begun = False
+        self._follows_loss = False
 
     @classmethod
     async def read(cls, chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool = False) -> Due:
-        """`has_instructions` is true if the run has its own instructions, which may ask for a further reply."""
+        """`has_instructions` is true if the run has its own instructions, which may ask for a further reply.
+
+        Raises `moved_on` if the turn of a `work` handler is no longer due, or if a lost worker had finished it.
+        """
         due = cls(chat, framework, options, has_instructions)
         with ignoring("not_found"):
             await due._read()
+        turn = due_turn(chat.id)
+        if turn and not turn.has_begun and not due._is_due:
+            raise nothing_left(chat)
+        if due._follows_loss and await is_finished(chat, framework):
+            # An empty reply ends the turn.
+            await locks.unlock(await locks.lock(chat, {"if_transcript": due._version}))
+            raise nothing_left(chat)
         return due
 
     @property
@@ -67,8 +82,8 @@ class Due:
         log = await self._chat.read("events", order="desc", limit=RECENT_EVENTS, media="link", versions=True)
         return has_answered_outsider(self._framework, log["events"][::-1])
 
-    def claim(self) -> NamedReply:
-        options = cast(NamedReply, dict(self._options))
+    def claim(self) -> ClaimOptions:
+        options = cast(ClaimOptions, dict(self._options))
         is_to_queue = self._is_due or self._has_begun
         if is_to_queue:
             options["id"] = f"{TO_QUEUE}{uuid.uuid4()}"
@@ -76,6 +91,9 @@ class Due:
             options["if_replying"] = "reject"
             if not begins_at(options):
                 options["if_transcript"] = self._version
+        has_attempts = bool(options.get("attempts") or due_turn(self._chat.id))
+        options["takes_turn"] = self._follows_loss or (self._is_due and has_attempts)
+        options["follows_loss"] = self._follows_loss
         return options
 
     def _asks_for_second(self) -> bool:
@@ -86,11 +104,22 @@ class Due:
         queue = await self._chat.read("queue")
         self._version = queue["version"]
         self._is_due = queue.get("queue") == "due"
+        self._follows_loss = self._is_due and queue.get("losses", 0) > 0
         if self._asks_for_second() and not self._is_due:
             replies = await self._chat.read("replies")
             ids = [reply["id"] for reply in (*replies["replies"], replies.get("last")) if reply]
             self._has_begun = any(id.startswith(TO_QUEUE) for id in ids)
         self._turn = await last_turn(self._chat)
+
+
+async def is_finished(chat: Chat, framework: str) -> bool:
+    """Whether nothing at the end of the transcript needs a model's response."""
+    end = await last_turn(chat, lambda event: not (is_response(event) or is_note(event)))
+    end = list(itertools.filterfalse(is_note, end))
+    if not end or kept_by(framework, end[-1]).keys() & {"ends_turn", "ends_run"}:
+        return True
+    # A response may consist of several events, and its text may follow its calls.
+    return is_response(end[-1]) and not any(map(has_calls, end))
 
 
 def has_answered_outsider(framework: str, log: list[Json]) -> bool:
@@ -122,12 +151,14 @@ def is_user_message(event: Json, following: Json | None) -> bool:
 async def explain_empty_run(chat: Chat) -> None:
     """Raises `moved_on` if a framework has found no input because the last message was removed, as by a guard."""
     with ignoring("not_found"):
-        log = await chat.read("events", order="desc", limit=1, media="link")
-        if any(event["role"] == "user" and event.get("taken_back") for event in log["events"]):
+        log = await chat.read("events", order="desc", limit=RECENT_EVENTS, media="link", versions=True)
+        # Skip the copy of the last response, which an edit of its tool results appends.
+        events = [event for event in reversed(log["events"]) if "copy_of" not in event]
+        if any(event["role"] == "user" and event.get("taken_back") for event in unseen(events)):
             raise nothing_left(chat)
 
 
-async def claim(chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool = False) -> NamedReply:
+async def claim(chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool = False) -> ClaimOptions:
     """Returns the reply options with which only one worker can begin a reply without input.
 
     Raises `moved_on` if another worker has already replied.
@@ -143,6 +174,7 @@ async def claim_in_run(run: Run, framework: str, has_instructions: bool) -> None
 
     Use this function instead of `claim` if the conversation's owner is known only once the run has started.
     """
-    if (reply := run.reply) is not None and not run.has_begun:
-        reply._options = options = await claim(run.chat, framework, reply._options, has_instructions)
-        reply.id = options.pop("id", reply.id)
+    if isinstance(reply := run.reply, AgentReply) and not run.has_begun:
+        reply._adopt(await claim(run.chat, framework, reply._options, has_instructions))
+        if run.takes_turn:
+            await run.chat._http.runtime.wait(reply._step(reply._begin))

@@ -67,7 +67,7 @@ def answers(call: str, message: Json) -> bool:
 
 def is_rewritten(message: Json) -> bool:
     """Whether the server's fallback has simplified this message after the provider rejected a request."""
-    return bool(message["metadata"].get("window", {}).get("fallback"))
+    return bool(kept_by("window", message).get("fallback"))
 
 
 def is_shortened(value: object) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -21,8 +22,9 @@ from .._data.cache import clone, derived
 from .._model_call.receipts import with_receipt
 from .._types import Json
 from . import events as shared
+from . import waiting
 from .files import file, files_of, is_url
-from .run import overtakes
+from .guards import Verdict
 from .tool_parts import IDS
 
 FRAMEWORK = "langchain"
@@ -34,8 +36,11 @@ MARK = "fastpaca"
 UNGUARDED = "unguarded"
 # The text that replaces a redacted message in `FastpacaSaver`'s checkpoints.
 ERASED = "erased"
-# The ID prefix of a message that stands in for the input of a run that has none. Such a message is not stored.
+# The ID prefix of a message that the middleware has added to a run's input, and that is not stored again. It is
+# followed by the seqs of the queued or appended messages that it joins.
 NO_INPUT = "fastpaca-no-input"
+# The prefix of such a message if it is a copy of a failed run's tool call or result. It is followed by the original ID.
+COPY_OF = f"{NO_INPUT}-of-"
 # Where a reply stores the reasoning that must be sent back with its tool results. Claude, also on Bedrock, uses content
 # blocks of the types in `REASONING_BLOCKS`. Gemini uses the key `SIGNATURES` in `additional_kwargs`.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
@@ -129,14 +134,26 @@ def identity(event: Json, seq: int) -> tuple[int, str | None, str | None]:
     return seq, event.get("id"), shared.kept_by(FRAMEWORK, event).get("digest")
 
 
-def as_input(event: Json) -> BaseMessage | None:
-    """Converts a queued or appended user message into the input of the run that replies to it."""
-    messages = from_events([event]) if overtakes(FRAMEWORK, event | {"taken_back": False}) else []
-    return messages[0].model_copy(update={"id": input_id(event)}) if messages else None
+def as_input(events: Sequence[Json]) -> BaseMessage | None:
+    """Joins queued or appended user messages into the input of the run that replies to them."""
+    messages = from_events([waiting.joined(events)]) if events else []
+    return messages[0].model_copy(update={"id": input_id(events)}) if messages else None
 
 
-def input_id(event: Json) -> str:
-    return f"{NO_INPUT}-{event['seq']}"
+def input_id(events: Sequence[Json]) -> str:
+    return "-".join([NO_INPUT, *(str(event["seq"]) for event in events)])
+
+
+def input_seqs(id: str | None) -> list[int]:
+    """Returns the seqs in an `input_id`, or `[]` for any other ID."""
+    found = re.fullmatch(rf"{NO_INPUT}-(\d+(?:-\d+)*)", id or "")
+    return list(map(int, found[1].split("-"))) if found else []
+
+
+def input_masks(events: Sequence[Json], left: BaseMessage) -> list[Verdict]:
+    """Returns the edits of `events`, after hooks have changed their `as_input` into `left`."""
+    given = as_input(events)
+    return waiting.masks(events, to_parts(given), to_parts(left), "ai-sdk") if given else []
 
 
 def from_events(events: list[Json]) -> list[BaseMessage]:

@@ -1,4 +1,4 @@
-"""Watches the first page of a listing with long polls, or with slow polling if the server does not support them."""
+"""Watches the first page of a listing with long polls."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .transport import Http, Received
 
 # The shortest time between the starts of two long polls, which limits the request rate if a listing changes constantly.
 BUSY_SECONDS = 0.5
-# The polling interval when long polling is unavailable, as with a server of release 0.7.0 or during an outage.
+# The polling interval when long polling is unavailable, as during an outage.
 POLL_SECONDS = 5
 
 

@@ -39,6 +39,11 @@ def default_settings(call: ModelCall) -> Settings:
     return cast(Settings, present(policy={"strategy": "auto"}, token_budget=call.get("context_tokens") or None))
 
 
+def query_for(call: ModelCall) -> Json:
+    """Returns the query parameters that tell the server whether a handle's budget stands for the model's context."""
+    return {} if call.get("context_tokens") else {"messages_only": True}
+
+
 def estimator_for(model: str | None) -> str | None:
     """Returns the name of the token estimator for a Claude or Gemini model.
 

@@ -1,4 +1,8 @@
-"""Adds the caller's instructions (a system prompt that is not stored) and their cache breakpoint to a model request."""
+"""Adds the caller's instructions (a system prompt that is not stored) and their cache breakpoint to a model request.
+
+The server has the rule for merging them. `instruct` repeats that rule for instructions that the server does not
+receive, and the cases in `clients/instructions.json` compare the two.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +95,12 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
             messages.insert(0, {"role": "system"})
         messages[0]["content"] = joined(instructions, messages[0].get("content"), format, stays_apart)
     else:
-        request["system"] = joined(instructions, request.get("system"), format, stays_apart)
+        system = request["system"] = joined(instructions, request.get("system"), format, stays_apart)
+        if format == "ai-sdk" and window.get("roles") and not isinstance(system, str):
+            # Each block is a system message here, and this model accepts none after another.
+            last = len(as_blocks(instructions, format)) - 1
+            fields = {name: value for message in system[last:] for name, value in message.items()}
+            system[last:] = [fields | {"content": text_of(system[last:])}]
 
 
 def keep_breakpoints(request: Json, count: int) -> None:

@@ -17,6 +17,7 @@ from .._http.owner import has_owner, is_empty, owner_of
 from .._http.pages import filter_text
 from .._types import Json
 from . import this_chat
+from .prefix import expansion_within, result_within
 
 # The tool's name. Do not change it: the server finds the tool's results by this name, to count their excerpts' tokens.
 NAME = "recall_other_chats"
@@ -53,8 +54,12 @@ def values_of(options: Mapping[str, Any], name: str) -> Json:
     if not isinstance(given, Mapping) or is_empty(given):
         raise ValueError(f"`{name}` needs metadata without missing or empty values, such as {{'user': '42'}}")
     values: Json = json.loads(encode(given))
+    return checked_as_filter(values, f"`{name}`")
+
+
+def checked_as_filter(values: Json, name: str) -> Json:
     if any(isinstance(item, dict | list) for value in values.values() for item in elements(value)):
-        raise ValueError(f"the values of `{name}` must be texts, numbers, booleans or lists of these")
+        raise ValueError(f"the values of {name} must be texts, numbers, booleans or lists of these")
     return values
 
 
@@ -99,7 +104,11 @@ class Others:
     def __init__(self, http: Http, id: str, options: Mapping[str, Any]) -> None:
         self.http = http
         self.id = id
-        self.scope = {f"metadata.{key}": filter_text(value) for key, value in values_of(options, "others").items()}
+        # The model searches only chats that the handle could open, so `owned_by` and an adapter's `prefix` apply too.
+        owner = required_owner(options) if values_of(options, "others") else {}
+        stated = checked_as_filter(owner, "`owned_by` beside `others`")
+        self.scope = {f"metadata.{key}": filter_text(value) for key, value in stated.items()}
+        self.prefix = ""
         excluded = exclusions(values_of(options, "others_except"))
         self._excluded = {f"not.metadata.{key}": list(map(filter_text, values)) for key, values in excluded.items()}
         # Whether the application has passed `others=None`, as opposed to omitting the option.
@@ -134,7 +143,8 @@ class Others:
             return f"Invalid arguments: {error}"
         try:
             query |= {"q": query["q"] or None, "max_tokens": max_tokens}
-            return str((await self._send("GET", path(self.id, "others"), None, query, SEARCH_SECONDS))["result"])
+            found = await self._send("GET", path(self.id, "others"), None, query, SEARCH_SECONDS)
+            return result_within(self.prefix, found)
         except (Refused, Unreachable) as error:
             if isinstance(error, Refused) and error.status in (400, 401, 403):
                 raise
@@ -142,9 +152,9 @@ class Others:
             return CANNOT_SEARCH
 
     async def expand(self, references: list[str]) -> Json:
-        return await self._send(
-            "POST", path(self.id, "others", "expand"), {"references": references}, {}, EXPANSION_SECONDS
-        )
+        url = path(self.id, "others", "expand")
+        expanded = await self._send("POST", url, {"references": references}, {}, EXPANSION_SECONDS)
+        return expansion_within(self.prefix, expanded)
 
     def warn_unexpanded(self, topic: str, remedy: str) -> None:
         self.http.warn_once(topic, f"The model cannot read the excerpts in {self.id!r}. {remedy}")
@@ -157,11 +167,11 @@ class Others:
         self.http.warn_once("bypass", message)
 
     async def _send(self, method: str, url: str, body: Json | None, query: Json, seconds: float) -> Json:
-        """Sends a request with the filters of `others` and `others_except`.
+        """Sends a request with the filters that select the other chats.
 
         Each node is tried only once, because the turn can continue without excerpts.
         """
         timeout = min(self.http.timeout, seconds)
         with Outage(is_ending=True).shared():
-            query = query | self._excluded | self.scope
+            query = query | self._excluded | self.scope | {"prefix": self.prefix or None}
             return (await self.http.exchange(method, url, body, query, timeout=timeout)).body

@@ -124,21 +124,6 @@ def ends_turn(event: Json) -> bool:
     return is_reply or bool(event["metadata"].get(FRAMEWORK, {}).get("ends_turn"))
 
 
-def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:
-    """Returns the application's history, `events`, with the tool calls and results from `log` inserted into its turns.
-
-    An application may keep only the texts of its history. Inserting the stored tool events lets a sync preserve them.
-    """
-    merged: list[Json] = []
-    users = (at for at, event in enumerate(log) if event["role"] == "user")
-    for event, following in itertools.zip_longest(events, events[1:]):
-        merged.append(event)
-        if event["role"] != "user" or (at := next(users, None)) is None or log[at]["parts"] != event["content"]:
-            continue
-        turn = list(itertools.takewhile(lambda stored: stored["role"] != "user", log[at + 1 :]))
-        # Insert the turn's stored tool calls and results, unless the history contains its own. Also skip them if the
-        # history ends here although the turn has finished: the application is then regenerating the reply.
-        if not (is_tool_use(following) if following else any(map(ends_turn, turn))):
-            rounds = (e for e in turn if FRAMEWORK in e["metadata"] and is_tool_use(e))
-            merged += [{"role": e["role"], "content": e["parts"], "metadata": e["metadata"]} for e in rounds]
-    return merged
+def finishes_turn(event: Json) -> bool:
+    """Whether the event ends a turn whose run has returned it to the application, unlike a stopped or failed run."""
+    return ends_turn(event) and "interrupted" not in event["metadata"]

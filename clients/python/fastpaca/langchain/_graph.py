@@ -80,6 +80,8 @@ class Graph:
         # messages had before any hook ran.
         self.is_first = not state.get("fastpaca_running")
         self.before_hooks = {message.id for message in before_hooks if message.id}
+        # See `Run.takes_turn`. The checkpoint may then be a lost worker's, which is behind the log or ahead of it.
+        self.takes_turn = False
         # The IDs of the messages in `tail` that a hook has rebuilt, and whose original IDs have been restored.
         self.restored: set[str] = set()
         self.start, self.mark = self._find_mark(conversation, self.saved)

@@ -15,15 +15,17 @@ from typing import NamedTuple
 
 from langchain_core.messages import BaseMessage
 
+from .._adapters.events import says, text_of
 from .._adapters.guards import Verdict, unguarded, unseen
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, is_user, role_of, to_parts
 from .._adapters.run import overtakes
+from .._adapters.stale import finished_turns
 from .._adapters.tool_parts import has_calls, has_results
 from .._http import Refused
 from .._types import Json
 from . import _events
 from ._events import ends_turn, is_copy, is_edited, is_reply_text, is_tool_use, transcript, unseen_results
-from ._graph import Graph, listed_mark
+from ._graph import Graph, is_by_hook, listed_mark
 
 # The most messages to edit in place instead of rewinding. Edits are limited because each one copies all later events.
 # The limit does not apply if the rewind would remove a queued or appended message that awaits the guards' check.
@@ -100,6 +102,9 @@ def appending(graph: Graph, log: list[Json], *, in_reply: bool) -> Append:
     is_turn_rewound = graph.mark and newest_copy(log[0], log).get("taken_back")
     if outdated or is_turn_rewound:
         new = new[len(before_user(new)) :]
+    if graph.takes_turn and graph.is_first and "tool" not in map(role_of, new):
+        # Drop a lost worker's response that is only in its checkpoint. Its guards may not have finished.
+        new = [message for message in new if role_of(message) != "assistant" or is_by_hook(message)]
     orphans = without_call(new, graph, log)
     new = [message for message in new if message not in orphans]
     if graph.is_first and (graph.has_new_ids or not graph.has_checkpointer):
@@ -154,6 +159,33 @@ def without_rejected(new: list[BaseMessage]) -> list[BaseMessage]:
     return [list(copies)[-1] for _, copies in runs]
 
 
+def is_stale(graph: Graph, log: list[Json]) -> bool:
+    """Whether the run's input is a list that lacks a later finished turn, and edits no user message by its ID.
+
+    A checkpoint may go back, a hook may remove the messages that the input had, and a graph may discard what its own
+    run has stored.
+    """
+    if graph.has_checkpointer or graph.saved or not (dropped := first_dropped(graph, log)) or edits_by_id(graph, log):
+        return False
+    given = graph.by_id().keys() | graph.before_hooks
+    # A regenerate may repeat its user message under a new ID.
+    is_repeated = any(says(FRAMEWORK, to_parts(last), dropped) for last in filter(is_user, graph.messages[-1:]))
+    later = [event for event in transcript(log) if event["seq"] >= dropped["seq"] + is_repeated]
+    return any(user.get("id") not in given for user, _ in finished_turns(later, _events.finishes_turn))
+
+
+def edits_by_id(graph: Graph, log: list[Json]) -> bool:
+    """Whether a user message at the end of the input names a stored message, but has another text.
+
+    A message from `FastpacaMiddleware.messages` names its event by seq, even if that event has no ID.
+    """
+    asked = list(itertools.takewhile(is_user, reversed(graph.messages)))
+    texts = {event["seq"]: text_of(event["parts"]) for event in transcript(log)}
+    listed = [(texts.get(listed_mark(message).get("seq", 0)), text_of(to_parts(message))) for message in asked]
+    is_listed_edit = any(old not in (None, new) for old, new in listed)
+    return is_listed_edit or not ids_of(edited_events(graph, log)).isdisjoint(message.id for message in asked)
+
+
 def way_back(graph: Graph, log: list[Json], *, has_begun: bool) -> Edit | Remove | Rewind | None:
     """Plans the edit, removal or rewind that updates the transcript after the graph has changed or dropped messages.
 
@@ -161,13 +193,16 @@ def way_back(graph: Graph, log: list[Json], *, has_begun: bool) -> Edit | Remove
     reply is open, so the server would reject a rewind.
     """
     edited = next(iter(edited_events(graph, log)), None)
-    if dropped := first_dropped(graph, log):
-        if remove := removal(graph, log, dropped):
-            return remove
-        if has_begun and not is_reply_text(dropped):
-            message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
-            raise Refused(409, {"error": "replying", "message": message})
-    elif not edited:
+    dropped = first_dropped(graph, log)
+    if dropped and (remove := removal(graph, log, dropped)):
+        return remove
+    if graph.takes_turn:
+        # The run only continues the log. What its state omits has never reached a checkpoint.
+        dropped = None
+    if dropped and has_begun and not is_reply_text(dropped):
+        message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
+        raise Refused(409, {"error": "replying", "message": message})
+    if not (dropped or edited):
         return None
     is_guarded = not dropped and (not graph.is_first or edited in unseen_results(log))
     if has_begun or is_guarded:
@@ -206,7 +241,9 @@ def edits(graph: Graph, log: list[Json], *, may_be_undone: bool = False) -> list
         edit = _events.masked(event, by_id[event["id"]], may_be_undone=may_be_undone)
         # Treat the edit as uncertain if the message was rebuilt with a new ID, so that the original is not redacted.
         # The change may not come from a guard: outer middleware can also replace a tool result, such as after an error.
-        is_certain = event["id"] not in graph.restored
+        # The same goes for a failed run's tool result, which a hook may have replaced only for having seen it before.
+        is_seen_before = event["role"] == "tool" and graph.is_first and any(map(is_user, graph.given[-1:]))
+        is_certain = event["id"] not in graph.restored and not is_seen_before
         verdicts.append(Verdict(event, edit, "ai-sdk", is_own=event in own, is_certain=is_certain))
     return verdicts
 

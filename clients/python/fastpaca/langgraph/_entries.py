@@ -70,7 +70,8 @@ class Kind(IntEnum):
     # A LangChain message. `detail` is a `MessageDetail`, which names the entry from which to load the message.
     MESSAGE = 7
     # A reference to a message in the conversation's log. `detail` is the seq of the message's event. The only child, if
-    # any, is the middleware's `response_metadata[MARK]`, which the event omits.
+    # any, is the middleware's `response_metadata[MARK]`, which the event omits. For a joined input, the seq is that of
+    # its first message, and the child contains its `Edits`.
     EVENT = 8
     # A reference to a part of the message that is the node's only child. `detail` is the ID of one of the message's
     # tool calls, or `None` to refer to the message's content.

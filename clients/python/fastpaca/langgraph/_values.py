@@ -5,6 +5,7 @@ inside an object of the application's own class.
 
 LangGraph saves most messages before the middleware stores them as events. So the saver first stores a *copy* of the
 message, which the server removes if the message is redacted. A later write replaces the copy with the event's seq.
+Queued and appended messages never get a copy: see `_waiting.py`.
 
 Input that is not yet a message, such as a string, becomes a reference to its message once that message exists. A tool
 call in a `Send` is also stored as a reference to its message.
@@ -25,14 +26,15 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
 from .._adapters.langchain_messages import (
+    COPY_OF,
     ERASED,
     FRAMEWORK,
     MARK,
     UNGUARDED,
-    as_input,
     base_of,
     identity,
     input_id,
+    input_seqs,
     original,
 )
 from .._adapters.run import EVENTS_MAX
@@ -53,6 +55,7 @@ from ._entries import (
     new_key,
 )
 from ._framework import DeltaSnapshot, Transcript, TranscriptEntry, TranscriptRef, encrypts
+from ._waiting import Appended
 
 # A serialised value of up to `INLINE_BYTES` bytes, or a list of up to `INLINE_ITEMS` messages, is stored inside its
 # parent's entry instead of a separate entry.
@@ -110,10 +113,10 @@ class Known:
     # contains raw input, such as strings, that has not been converted to messages yet. Both are indexed by entry key.
     copies: dict[str, Message] = field(default_factory=dict)
     inputs: dict[str, Any] = field(default_factory=dict)
-    # The message of each event, by seq. The value is `None` if the event is redacted, or is neither from the middleware
-    # nor a user message.
+    # The message of each event, by seq. The value is `None` if the event is redacted, or is not from the middleware.
     events: dict[int, BaseMessage | None] = field(default_factory=dict)
     seqs: dict[str, list[int]] = field(default_factory=dict)
+    appended: Appended = field(default_factory=Appended)
     # `redacted` maps a message's ID to the seq of its newest redacted event. `guarded` maps a message's ID to the seq
     # of the newest event in which a guard has edited the message.
     redacted: dict[str, int] = field(default_factory=dict)
@@ -148,6 +151,8 @@ class Values:
         self._fetched = dict(known.recent)
         self._copied_bytes = 0
         self._has_copied_output = False
+        # The inputs from queued or appended messages that this operation has encoded, and `settle` has yet to store.
+        self._joined: dict[str, BaseMessage] = {}
 
     def encode(self, value: Any, channel: str) -> Node:
         return self._split(value, DEPTH_MAX, self._refers and channel == "messages") or self._blob(value)
@@ -295,9 +300,13 @@ class Values:
         if same := next((known for known in candidates if self._data_of(known) == data), None):
             return same.node
         key = new_key()
-        self._entries.put(data_entries(key, data, message.id))
         node = Node(Kind.MESSAGE, MessageDetail(key, message.type, message.id, getattr(message, "tool_call_id", None)))
-        self._known.copies[key] = self._remember(node, self.serde.loads_typed(data), data)
+        remembered = self._remember(node, self.serde.loads_typed(data), data)
+        if self._refers and input_seqs(message.id):
+            self._joined[key] = message
+            return node
+        self._entries.put(data_entries(key, data, event_id(message.id)))
+        self._known.copies[key] = remembered
         self._known.is_settled = False
         self._copied_bytes += len(data[1])
         self._has_copied_output |= message.type != "human"
@@ -344,6 +353,7 @@ class Values:
         skipped if `begins_run` is true, because the middleware has not stored the run's input yet.
         """
         known = self._known
+        await self._store_joined()
         if not self._refers or known.is_settled:
             return
         # Decide whether the cached events are recent enough to skip a read of the log. They are if the middleware's
@@ -355,6 +365,18 @@ class Values:
             await self._read_events(known.first_seq or 1)
             self._replace_copies()
             known.is_settled = True
+
+    async def _store_joined(self) -> None:
+        while self._joined:
+            key, message = self._joined.popitem()
+            first = input_seqs(message.id)[0]
+            await self._read_events(first if self._known.first_seq else 1)
+            if (edits := self._known.appended.edits(message)) is None:
+                # A run that began before a redaction has tried to save the original text again.
+                remembered = self._known.by_key[key]
+                remembered.stored = placeholder(remembered.node)
+                remembered.data = None
+            self._entries.put([Entry(key, Node(Kind.EVENT, first, (self.inline(edits),) if edits else ()))])
 
     def _follow_window(self) -> bool:
         """Caches the new events of the middleware's last window, and returns whether all of them could be cached.
@@ -392,13 +414,13 @@ class Values:
             for seq in self._known.seqs.get(id, ()):
                 if (event := self._known.events[seq]) and is_same(with_mark(event, mark), value):
                     return Node(Kind.EVENT, seq, () if mark is None else (self._blob(mark),))
-        if id not in self._known.redacted:
+        if (redacted := self._known.redacted.get(event_id(id) or "")) is None:
             return None
         # Make later reads return a guard's edit or a placeholder instead of this redacted message. A run that began
         # before the redaction has tried to save the original text again.
         message.stored = self._after_redaction(message.node)
         message.data = None
-        return Node(Kind.EVENT, self._known.redacted[id])
+        return Node(Kind.EVENT, redacted)
 
     def _replace(self, key: str, node: Node) -> None:
         old = self._entries.nodes[key]
@@ -426,15 +448,18 @@ class Values:
 
     def _note_event(self, event: Json) -> None:
         known = self._known
-        message = known.events[event["seq"]] = derived(event, original) or derived(event, as_input)
+        message = known.events[event["seq"]] = derived(event, original)
         if message is not None and message.id:
             known.seqs.setdefault(message.id, []).append(event["seq"])
             known.by_content.setdefault(hash_of(message.content), message)
             self._entries.bytes += 1_000 + len(str(message.content))
             if UNGUARDED in event["metadata"].get(FRAMEWORK, {}):
                 known.guarded[message.id] = max(event["seq"], known.guarded.get(message.id, 0))
+        elif known.appended.note(event):
+            self._entries.bytes += 1_000 + len(str(event["parts"]))
         if event.get("erased"):
-            known.redacted[input_id(event)] = event["seq"]
+            # Up to release 0.10.0, a checkpoint could contain a copy of an appended message.
+            known.redacted[input_id([event])] = event["seq"]
             if "id" in event:
                 known.redacted[event["id"]] = max(event["seq"], known.redacted.get(event["id"], 0))
 
@@ -450,7 +475,10 @@ class Values:
             # message with a reference to the message's event.
             lacking += self._explore(fetched.values(), True, found)
             lacking = [key for key in lacking if key not in self._fetched]
-        if seqs := [node.detail for node in found if node.kind == Kind.EVENT and node.detail not in known.events]:
+        seqs = [node.detail for node in found if node.kind == Kind.EVENT and node.detail not in known.events]
+        # A joined input also needs later events: its other messages, and their edits.
+        seqs += [seq for node in found if node.kind == Kind.MESSAGE for seq in input_seqs(node.detail.id)]
+        if seqs:
             await self._read_events(min(seqs))
         messages = {node.detail.key for node in found if node.kind == Kind.MESSAGE}
         if self._refers and not messages <= self._entries.nodes.keys():
@@ -499,6 +527,9 @@ class Values:
         source = self._stored(node) if key in self._entries.nodes else None
         event = source and self._known.events.get(source.detail)
         mark = self.decode(source.children[0]) if source and source.children else None
+        if input_seqs(node.detail.id):
+            self._remember(node, self._known.appended.input(node.detail.id, mark or {}) or placeholder(node))
+            return
         self._remember(node, with_mark(event, mark) if event else self._after_redaction(node))
 
     def _after_redaction(self, node: Node) -> BaseMessage:
@@ -573,6 +604,11 @@ class Values:
         if node.kind != Kind.MESSAGE:
             return [Entry(node.detail, self._stored(node))]
         return data_entries(node.detail.key, self._data_of(self._known.by_key[node.detail.key]), node.detail.id)
+
+
+def event_id(id: str | None) -> str | None:
+    """Returns the ID of a message's event, which differs if the message is the middleware's copy of that event."""
+    return id and id.removeprefix(COPY_OF)
 
 
 def digest_of(data: tuple[str, bytes]) -> bytes:

@@ -147,6 +147,7 @@ class Input:
 
     def begin(self, view: View, new: list[Json]) -> None:
         """Records a run's history and input. If the input `is_plain`, the run calls this instead of `combine`."""
+        self._chat.check_budget(None if new else view.over_budget)
         self.log.view = None
         self.view = view
         self._new = new

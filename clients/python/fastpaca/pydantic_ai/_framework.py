@@ -54,6 +54,9 @@ RUN_KINDS = {
 }
 # An error raised in these packages does not count as a guard's, unless one of Pydantic AI's capabilities raised it.
 NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
+# The hooks that receive a run's prompt, and those that receive a request's messages before the model does.
+RUN_HOOKS = ("wrap_run", "before_run")
+REQUEST_HOOKS = ("process_history", "wrap_model_request", "before_model_request", "prepare_model_request")
 # The modules that call application code which only observes a run: an `async with` body or an `event_stream_handler`.
 READ_BY = ("pydantic_ai.agent", "pydantic_ai.run", "pydantic_ai.result")
 # The functions through which Pydantic AI calls other event handlers, which also only observe the run.
@@ -76,10 +79,20 @@ class Source(Enum):
     RUN = auto()
     # The error is a cancellation, or comes from code that only observes the run, such as a send to a browser.
     READER = auto()
-    # The error comes from a `wrap_run_event_stream` hook. Unlike other hooks, this hook cannot be called again to find
-    # out which text it objects to.
+    # The error comes from a `wrap_run_event_stream` hook.
     STREAM = auto()
     HOOK = auto()
+
+
+class SharingContext(AbstractCapability[Any]):
+    """A capability that can change `prompt` for the other capabilities' `wrap_run` and `before_run` hooks."""
+
+    # The context of which each of those hooks receives a copy.
+    shared_context: RunContext[Any] | None = None
+
+    def _prepare_run_context(self, ctx: RunContext[Any]) -> None:
+        super()._prepare_run_context(ctx)
+        self.shared_context = ctx
 
 
 def check() -> None:
@@ -130,6 +143,16 @@ def guards_of(ctx: RunContext[Any]) -> list[AbstractCapability[Any]]:
 
 def wraps_run(capability: AbstractCapability[Any]) -> bool:
     return has_hook(capability, "wrap_run")
+
+
+def has_run_guards(ctx: RunContext[Any]) -> bool:
+    """Whether the application has hooks that may check a run's prompt."""
+    return any(has_hook(each, name) for each in guards_of(ctx) for name in RUN_HOOKS)
+
+
+def has_guards(ctx: RunContext[Any]) -> bool:
+    """Whether the application has hooks that may check a run's prompt or a request's messages."""
+    return any(has_hook(each, name) for each in guards_of(ctx) for name in (*RUN_HOOKS, *REQUEST_HOOKS))
 
 
 def has_hooks_before_tools(ctx: RunContext[Any]) -> bool:
@@ -261,6 +284,7 @@ async def probe() -> None:
 
     for with_processor in (False, True):
         await probe_guards(with_processor)
+    await probe_prompt()
     await probe_tools()
     await probe_errors()
     loaded = VercelAIAdapter.load_messages([UIMessage(id="m1", role="user", parts=[TextUIPart(text="Hello")])])
@@ -328,6 +352,25 @@ async def probe_guards(with_processor: bool) -> None:
     agent = untraced(FunctionModel(respond), capabilities=[*processors, Hooks(before_model_request=hook), Outermost()])
     await agent.run("prompt")
     assume(sent == [f"attempt-0 {guards}", f"attempt-1 {guards}"], "it can run the guards once more on a new window")
+
+
+async def probe_prompt() -> None:
+    prompts: list[object] = []
+
+    class Outermost(SharingContext):
+        async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
+            (self.shared_context or ctx).prompt = "queued"
+            return await handler()
+
+    async def guard(ctx: RunContext[Any], /) -> None:
+        prompts.append(ctx.prompt)
+
+    async def respond(messages: list[m.ModelMessage], _: object) -> m.ModelResponse:
+        prompts.append(asked(messages))
+        return m.ModelResponse([m.TextPart("Done.")])
+
+    await untraced(FunctionModel(respond), capabilities=[Outermost(), Hooks(before_run=guard)]).run("prompt")
+    assume(prompts == ["queued", "prompt"], "it can show a queued message to the hooks that check the prompt")
 
 
 async def probe_tools() -> None:

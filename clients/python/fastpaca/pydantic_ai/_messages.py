@@ -268,7 +268,11 @@ def time_of(event: Json) -> datetime:
     original = event["metadata"].get(FRAMEWORK, {}).get("original", {})
     original = original["parts"][0] if original.get("kind") == "request" else original
     written = original.get("timestamp") or event.get("inserted_at")
-    return datetime.fromisoformat(written.replace("Z", "+00:00")) if written else FROM_LOG
+    return parse_time(written) if written else FROM_LOG
+
+
+def parse_time(written: str) -> datetime:
+    return datetime.fromisoformat(written.replace("Z", "+00:00"))
 
 
 def prompts_of(messages: Sequence[m.ModelMessage]) -> list[m.UserPromptPart]:

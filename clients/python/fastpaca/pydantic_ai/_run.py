@@ -28,8 +28,8 @@ from ._framework import Source, is_blocked_by
 from ._guards import Changes, HookOutput
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import FRAMEWORK, FROM_LOG, is_data, is_input, prompts_of, results_of, storable, timestamps
-from ._turn import ENDS_RUN, after_last_response, find_turn, is_user
-from ._unsaved import Unsaved
+from ._turn import ENDS_RUN, Prompt, Turn, after_last_response, find_turn, is_user, resumed, since
+from ._unsaved import Round, Unsaved
 from ._window import LastWindow
 from ._writer import Writer
 
@@ -65,7 +65,8 @@ class Recorder:
         # Once set, `before_tool` raises this error, so that no further tool starts.
         self._failure: Exception | None = None
 
-    async def open(self, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool) -> None:
+    async def open(self, history: list[m.ModelMessage], prompt: Prompt | None, has_answers: bool) -> None:
+        has_prompt = prompt is not None
         if history or has_answers:
             # Read the version before the log, so that `Writer.claim` detects any message appended from now on.
             await self.writer.read_version()
@@ -74,16 +75,28 @@ class Recorder:
             if self._run.is_conditional:
                 # There is no input to store, so begin the reply now. Its precondition decides which worker replies.
                 await self._run.lock()
-        turn = await find_turn(self._chat, self.window.conversation_id, history, has_prompt, has_answers)
+        turn = await self._due_turn() if self._run.takes_turn and not (history or has_prompt or has_answers) else None
+        turn = turn or await find_turn(self._chat, self.window.conversation_id, history, prompt, has_answers)
         if turn.feedback:
             await guards.replace(self._chat, turn.feedback[0], convert.edit_of(*turn.feedback))
-            return await self.open(history, has_prompt, has_answers)
+            return await self.open(history, prompt, has_answers)
         self.writer.turn = turn
         self.changes.note(turn.history)
         self.window.replaced = turn.replaces
         self.unsaved.messages = list(turn.adopted)
         self.unsaved.round.open = set(turn.open_calls)
         self.unsaved.has_prompt = has_prompt
+
+    async def _due_turn(self) -> Turn | None:
+        """Returns the stored turn to continue, after answering a lost worker's open calls as interrupted."""
+        id = self.window.conversation_id
+        turn = resumed(await since(self._chat, is_user), id)
+        if turn.open_calls and self._run.follows_loss:
+            response = next(each for each in reversed(turn.history) if isinstance(each, m.ModelResponse))
+            await self._run.append(list(convert.request_events(Round.of(response).interrupted(), turn.open_calls, [])))
+            turn = resumed(await since(self._chat, is_user), id)
+        # Pydantic AI would run the tools of a history that ends with open calls.
+        return None if turn.open_calls else turn
 
     async def earlier_parts(self) -> list[m.ModelRequestPart]:
         """Returns the request parts that restore the tools and capabilities that earlier runs have loaded.
@@ -155,7 +168,7 @@ class Recorder:
     ) -> None:
         """Stores a notice in place of a tool's result after a tool hook has raised an error.
 
-        The result is unchecked, and the hook cannot be called again to check it.
+        The result itself must not reach a model, because that hook has not checked it.
         """
         whole = next(convert.request_events(result, [call.tool_call_id], prompts_of([result])))
         kept = guards.unchecked(self._chat, error, whole["content"])
@@ -189,7 +202,11 @@ class Recorder:
             await self.writer.read_window()
         self._is_read_ahead = False
         if not unsaved.response_end:
-            may_be_stored = self.writer.turn.is_repeated or self.writer.has_written
+            turn, has_written = self.writer.turn, self.writer.has_written
+            may_be_stored = turn.is_repeated or has_written
+            if turn.is_repeated and not (turn.replaces or has_written):
+                # A stored prompt that the window omits would be taken for a new one.
+                self._chat.check_budget(self.window.over_budget)
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
     async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall, made: HookOutput) -> Drift:
@@ -198,11 +215,12 @@ class Recorder:
         Returns how the window now differs from the request that the hooks have seen.
         """
         writer = self.writer
-        seen = self.window.kept_events()
+        seen = self.window.before_hooks = self.window.kept_events()
         events, is_as_given = self._input_events(messages)
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
+        is_changed |= self.window.is_restored
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
-        self.changes.has_new_results = False
+        self.changes.has_new_results = self.changes.has_new_prompts = False
         is_changed |= await self.changes.store(made)
         is_changed |= await writer.release()
         with self._run.probing() as probed:
@@ -277,9 +295,8 @@ class Recorder:
                 await self.changes.store(HookOutput(messages))
                 is_reader = is_blocked and source is not Source.HOOK
                 if is_reader and self.changes.has_new_results and isinstance(error, Exception):
-                    # Block all tool results of the last response. The error came from code that reads the event stream,
-                    # which cannot be called again to find out which result caused the error.
-                    self.changes.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
+                    # The error came from code that reads the event stream, which has received the round's tool results.
+                    self.changes.blocked_by = guards.Stop(error)
             await self.changes.withhold()
         finally:
             # Keep further tools from starting, because a cancelled run cancels its tools only after this method.

@@ -13,7 +13,9 @@ from itertools import takewhile
 from pydantic_ai import messages as m
 
 from .._adapters import Chat
+from .._adapters.events import says
 from .._adapters.guards import last_turn
+from .._adapters.stale import finished_turns, stale_list
 from .._adapters.tool_parts import has_calls, has_results, parts_of
 from .._data.messages import is_note
 from .._http import Refused, log
@@ -23,6 +25,8 @@ from ._messages import FRAMEWORK, prompt_parts, prompts_of, results_of, time_of,
 
 # The key, in the adapter's part of an event's metadata, that marks the last event of a finished run.
 ENDS_RUN = "ends_run"
+
+Prompt = str | Sequence[m.UserContent]
 
 
 @dataclass
@@ -47,9 +51,30 @@ class Turn:
 
 
 async def find_turn(
-    chat: Chat, id: str | None, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool
+    chat: Chat, id: str | None, history: list[m.ModelMessage], prompt: Prompt | None, has_answers: bool
 ) -> Turn:
     """Finds where the run continues. `has_answers` is true if it was given results or approvals for deferred calls."""
+    turn = await locate(chat, id, history, prompt is not None, has_answers)
+    if not turn.replaces or turn.message_id or chat.may_rewind:
+        return turn
+    # A regenerate keeps its user message, either in the history or as the prompt.
+    is_same_prompt = prompt is not None and says(FRAMEWORK, prompt_parts(m.UserPromptPart(prompt)), turn.replaces)
+    if await has_finished_turn(chat, turn.replaces["seq"] + (turn.is_repeated or is_same_prompt)):
+        raise stale_list(chat.id)
+    return turn
+
+
+async def has_finished_turn(chat: Chat, from_seq: int) -> bool:
+
+    def finishes(event: Json) -> bool:
+        return is_finished(event) and ("interrupted" not in event["metadata"] or is_of_run(event))
+
+    return bool(finished_turns([event async for event in chat.events(from_seq, include_taken_back=False)], finishes))
+
+
+async def locate(
+    chat: Chat, id: str | None, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool
+) -> Turn:
     if any(message.run_id is None and ui_id(message) for message in history):
         return await browser_turn(chat, id, history)
     if not history:

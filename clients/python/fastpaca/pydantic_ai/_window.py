@@ -3,18 +3,31 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import datetime
+from itertools import islice
 
 from pydantic_ai import messages as m
 
 from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
-from .._adapters.tool_parts import has_results
+from .._adapters.tool_parts import has_results, steps
 from .._data.cache import clone
 from .._model_call.receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
 from ._framework import FINAL_RESULT
-from ._messages import FRAMEWORK, arranged, call_of, converted, merged, time_of, to_messages
+from ._messages import (
+    FRAMEWORK,
+    FROM_LOG,
+    arranged,
+    converted,
+    merged,
+    parse_time,
+    prompts_of,
+    results_of,
+    time_of,
+    to_messages,
+)
 from ._turn import after_last_response, is_finished
 
 
@@ -36,6 +49,10 @@ class LastWindow:
         self.replaced: Json | None = None
         # Whether the hooks have changed the request, so that the model does not receive exactly this window.
         self.is_rewritten = False
+        # Whether `restore` has replaced shortened events, so that the window may no longer fit its budget.
+        self.is_restored = False
+        # The events that the hooks of the current request have received.
+        self.before_hooks: list[Json] = []
         # Two caches. `_converted` holds the last converted events and their messages. `_clones` maps the `id()` of each
         # such message to the message and this run's copy of it.
         self._converted: tuple[list[Json], list[m.ModelMessage]] = [], []
@@ -44,6 +61,7 @@ class LastWindow:
     def use(self, window: Json) -> None:
         self.events = self._with_times(window["messages"]) if "fallback" in window else window["messages"]
         self.version = window["version"]
+        self.is_restored = False
         self.over_budget = window.get("over_budget")
         self.receipt = receipt_of(window)
         self.layout = Layout.of(window)
@@ -101,16 +119,79 @@ class LastWindow:
             return []
         return [x for x in results if not guards.is_notice(x, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)]
 
-    def shortened_calls(self) -> set[str]:
-        """Returns the call IDs of the tool results that this window has shortened and that no model has seen yet."""
-        unseen = guards.unseen(self.kept_events())
-        own = [x for x in unseen if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
-        calls = {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
+    def has_open_results(self) -> bool:
+        """Whether there are `waiting_results`, or results at the end of a `UIMessage`, which no model has seen."""
+        events = self.kept_events()
+        responses = filter(guards.is_from_model, reversed(events))
+        ends_with_result = any(steps(last)[-1]["role"] == "tool" for last in islice(responses, 1))
+        return ends_with_result or bool(self.waiting_results())
+
+    def shortened(self) -> list[Json]:
+        """Returns the tool results and waiting messages that the window has shortened, and that no model has seen.
+
+        Omits the events that a fallback step has rewritten, whose tool calls may have other IDs than in the log.
+        """
+        unseen = [x for x in guards.unseen(self.kept_events()) if "to_seq" not in x and not shared.is_rewritten(x)]
+        texts = [x for x in unseen if has_results(x) or (x["role"] == "user" and FRAMEWORK not in x["metadata"])]
+        return [x for x in texts if shared.is_shortened(x["parts"])]
+
+    def restore(self, turn: list[Json]) -> None:
+        """Replaces the `shortened` events with their whole versions from `turn`, until the next read.
+
+        Guards must check the whole text, because a summary or a larger window can later show its middle to a model.
+        """
+        seqs = {event["seq"] for event in self.shortened()}
+        whole = {event["seq"]: event for event in turn if event["seq"] in seqs}
+        self.events = [event if "to_seq" in event else whole.get(event["seq"], event) for event in self.events]
+        self.is_restored = True
+
+    def without_dropped(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
+        """Removes the older messages from the hooks' output that have since left the window to make room for the input.
+
+        Removes none if a summary has replaced them, because the hooks' output lacks that summary.
+        """
+        earlier = self.before_hooks
+        if any("to_seq" in event for event in self.added_since(earlier)):
+            return messages
+        old = earlier[: len(earlier) - len(guards.unseen(earlier))]
+        dropped = {time_of(event) for event in old if "to_seq" not in event} - {FROM_LOG, *map(time_of, self.events)}
+        kept: list[m.ModelMessage] = []
+        has_calls = True
+        for message in messages:
+            if isinstance(message, m.ModelResponse):
+                # Tool results stay or leave together with their calls.
+                if has_calls := message.timestamp not in dropped:
+                    kept.append(message)
+                continue
+            prompts = [prompt for prompt in prompts_of([message]) if prompt.timestamp in dropped]
+            gone = set(map(id, [*prompts, *([] if has_calls else results_of([message]))]))
+            if parts := [part for part in message.parts if id(part) not in gone]:
+                kept.append(replace(message, parts=parts))
+        return kept
+
+    def shorten(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
+        """Replaces the newest tool results in the hooks' output with the window's versions, if those are shortened.
+
+        Call this method after the hooks' changes are stored, so that the window contains them.
+        """
+        events = list(filter(has_results, self.shortened()))
         kept = self.kept()
-        # Check other writers' tool results for the "characters omitted" marker of a shortened text. Unlike this
-        # adapter's results, they have no stored digest to compare with.
-        foreign = (x for x in kept[after_last_response(kept) :] if x.run_id is None)
-        return calls | {call for x in foreign if (call := call_of(x)) and shared.is_shortened(x.parts)}
+        # If the hooks have rebuilt the response, their changes to its results could not be found, and are not stored.
+        if not events or response_time(messages) != response_time(kept):
+            return messages
+        results = results_of(kept[after_last_response(kept) :])
+        short = {result.tool_call_id: result for result in results if shared.is_shortened(result.content)}
+        # A shortened result includes its tool's extra `content`, which is otherwise a prompt after the results.
+        originals = (shared.kept_by(FRAMEWORK, event).get("original", {}) for event in events)
+        extras = {parse_time(part["timestamp"]) for each in originals for part in each.get("parts", [])[1:]}
+
+        def shortened(request: m.ModelRequest) -> m.ModelRequest:
+            parts = [p for p in request.parts if not (isinstance(p, m.UserPromptPart) and p.timestamp in extras)]
+            parts = [clone(short.get(p.tool_call_id, p)) if isinstance(p, m.ToolReturnPart) else p for p in parts]
+            return replace(request, parts=parts)
+
+        start = after_last_response(messages)
+        return [*messages[:start], *(shortened(x) for x in messages[start:] if isinstance(x, m.ModelRequest))]
 
     def clones(self) -> list[m.ModelMessage]:
         """Returns copies of the messages for the framework. A run reuses them until a hook changes one."""
@@ -130,3 +211,8 @@ class LastWindow:
             else event
             for event in events
         ]
+
+
+def response_time(messages: list[m.ModelMessage]) -> datetime | None:
+    """Returns the timestamp that identifies the last response."""
+    return next((each.timestamp for each in reversed(messages) if isinstance(each, m.ModelResponse)), None)
