@@ -68,6 +68,11 @@ def as_anthropic(blocks: list[Json]) -> list[Json]:
     return parts
 
 
+def check_references(result: Json) -> None:
+    """In a result that is an object, Gemini reads `$ref` as the name of a file. No test attaches one."""
+    require('"$ref":' not in json.dumps(result), "The referenced name in the response does not match a display_name.")
+
+
 class GenerateContent:
     """Calls have no IDs, so each is named by its arguments."""
 
@@ -105,6 +110,7 @@ class GenerateContent:
                 yield call(id, function["name"], function["args"])
             elif function := part.get("functionResponse"):
                 require(isinstance(function["response"], dict), "A function response must be an object.")
+                check_references(function["response"])
                 yield Block("user", "result", " ".join(map(str, function["response"].values())), waiting.pop(0)[1])
             else:
                 require(part["text"] or "thoughtSignature" in part, "Unable to submit an empty text parameter.")

@@ -21,5 +21,6 @@ def typescript(tmp_path_factory):
         ["tsc", "--noCheck", "--project", PACKAGE, "--outDir", project / "node_modules/fastpaca/dist"], check=True
     )
     shutil.copy(PACKAGE / "package.json", project / "node_modules/fastpaca")
-    shutil.copy(Path(__file__).with_name("applications.js"), project)
+    for program in ("applications.js", "worker.js"):
+        shutil.copy(Path(__file__).with_name(program), project)
     (project / "package.json").write_text('{"type": "module"}')

@@ -1,7 +1,7 @@
 """Gemini's Interactions API without stored state: requests as blocks, and responses as steps.
 
-Written from Google's documentation, the types of its SDKs, and the errors that its users report. Only text, images,
-functions and thoughts are known. Anything else is rejected.
+Written from Google's documentation, the types of its SDKs, recorded calls, and the errors that its users report. Only
+text, images, functions and thoughts are known. Anything else is rejected.
 """
 
 import base64
@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from itertools import groupby
 
-from clouds import GenerateContent
+from clouds import GenerateContent, check_references
 from prompts import Block, Rejected, Signature
 from protocols import SKIP_SIGNATURE, Json, Output, call, only, require, thought_of, tool
 
@@ -35,6 +35,10 @@ class Interactions(GenerateContent):
         steps = request["input"]
         require(steps[0].get("type") == "user_input", "The first step must be the user's.")
         require(steps[-1].get("type") not in MODELS_STEPS, "The last step must not be the model's.")
+        if request["model"].startswith("gemini-2"):
+            results = [step["result"] for step in steps if isinstance(step.get("result"), list)]
+            is_text = all(part.get("type") == "text" for result in results for part in result)
+            require(is_text, "Multimodal function responses are not supported for this model.")
         names = dict[str, str]()
         for is_models, group in groupby(steps, lambda step: step.get("type") in MODELS_STEPS):
             run = list(group)
@@ -63,6 +67,8 @@ class Interactions(GenerateContent):
                 only(step, "type", "call_id", "name", "result", "is_error")
                 require(step.get("name") == names.get(step["call_id"]), "A result must name the function of its call.")
                 result = step["result"]
+                if isinstance(result, dict):
+                    check_references(result)
                 if isinstance(result, list):
                     result = "".join(content("user", part).content for part in result)
                 return [Block("user", "result", str(result), step["call_id"])]
@@ -128,6 +134,7 @@ def opening(id: str, model: str) -> list[Json]:
 
 
 def content(role: str, part: Json) -> Block:
+    require(part.get("type") != "document", f"Unsupported mime_type '{part.get('mime_type')}' in document content.")
     if part.get("type") == "image":
         only(part, "type", "data", "mime_type", "resolution")
         require(part.get("mime_type"), "An image needs its `mime_type`.")

@@ -75,6 +75,8 @@ class Block:
     id: str = ""
     # The lifetime of its cache breakpoint.
     ttl: str | None = field(default=None, compare=False)
+    # Whether it is a call from the provider's code, or the result of one. The model reads neither.
+    is_for_code: bool = False
 
 
 @dataclass(frozen=True)
@@ -136,12 +138,13 @@ class Prompt:
 
     @cached_property
     def read(self) -> list[Block]:
-        """The blocks without the reasoning that this model is not shown."""
+        """The blocks that this model is shown: not all reasoning, and nothing that is for its code."""
         start = 0 if self.model.reads_earlier_turns_reasoning else self.turn
         is_bound = self.model.thinking == "bound"
         return [
             block
             for at, block in enumerate(self.blocks)
+            if not block.is_for_code
             if block.kind != "reasoning" or (at >= start and (is_bound or not Signature.of(block).prefix))
         ]
 
@@ -227,6 +230,8 @@ def check_pairing(prompt: Prompt, unanswered: str, unasked: str) -> None:
 
 
 def check_breakpoints(prompt: Prompt) -> None:
+    if any(block.ttl and block.is_for_code for block in prompt.blocks):
+        raise Rejected("breakpoints", "cache_control cannot be set on a call from code execution, or on its result.")
     lifetimes = [block.ttl for block in prompt.blocks if block.ttl and prompt.model.is_claude]
     if len(lifetimes) > BREAKPOINTS_MAX:
         message = f"A maximum of 4 blocks with cache_control may be provided. Found {len(lifetimes)}."

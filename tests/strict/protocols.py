@@ -1,6 +1,6 @@
 """Anthropic's Messages, and OpenAI's Chat Completions and Responses: requests as blocks, and responses as JSON.
 
-Only text, images, function tools and reasoning are known. Anything else is rejected.
+Only text, images, function tools, reasoning and calls from code are known. Anything else is rejected.
 """
 
 import json
@@ -66,11 +66,13 @@ def parts(content: str | list[Json] | None) -> list[Json]:
 def text(role: str, part: Json) -> Block:
     """Also reads an image."""
     if part["type"] in ("image", "image_url", "input_image"):
-        source = part.get("source") or part["image_url"]
+        source = part.get("source") or part.get("image_url") or ""
+        require(bool(source), "image.source: Field required")
         data = source if isinstance(source, str) else source.get("data") or source["url"]
         return Block(role, "image", data.split(",")[-1], ttl=ttl(part))
     require(part["type"] in ("text", "input_text", "output_text"), f"Input tag '{part['type']}' is not expected")
     only(part, "type", "text", "cache_control", "citations", "annotations", "logprobs")
+    require(isinstance(part.get("annotations", []), list), "annotations: Extra inputs are not permitted")
     return Block(role, "text", part["text"], ttl=ttl(part))
 
 
@@ -87,6 +89,18 @@ def call(id: str, name: str, input: Json, lifetime: str | None = None) -> Block:
 def result(id: str, content: str | list[Json] | None, holder: Json) -> Block:
     joined = "".join(text("user", part).content for part in parts(content))
     return Block("user", "result", joined, id, ttl(holder, *parts(content)))
+
+
+def with_calls_of_code(blocks: list[Block], parts: list[Json]) -> list[Block]:
+    """Marks the calls that the provider's code has made, and their results. That code must be among the `parts`."""
+    code = {part.get("call_id") or part["id"] for part in parts if part.get("type") in ("server_tool_use", "program")}
+    calls = set[str]()
+    for part in parts:
+        caller = part.get("caller") or {}
+        if source := caller.get("tool_id") or caller.get("caller_id"):
+            require(source in code, f"The source of the call, {source}, was not found.")
+            calls.add(part.get("call_id") or part["id"])
+    return [replace(block, is_for_code=True) if block.id in calls else block for block in blocks]
 
 
 def with_automatic_caching(blocks: list[Block], request: Json) -> list[Block]:
@@ -117,6 +131,7 @@ class Messages:
                 require(own[0].kind == "reasoning", "If a message has thinking blocks, the first block must be one.")
             require(blocks[-1].kind != "reasoning", "The final block in an assistant message cannot be `thinking`.")
         require(all(b.content.strip() for b in blocks if b.kind == "text"), "text content blocks must be non-empty")
+        blocks = with_calls_of_code(blocks, [part for message in messages for part in parts(message["content"])])
         return with_automatic_caching(blocks, request)
 
     def block(self, role: str, part: Json) -> Block:
@@ -124,6 +139,10 @@ class Messages:
             case "thinking":
                 only(part, "type", "thinking", "signature")
                 return Block(role, "reasoning", part["signature"])
+            case "server_tool_use":
+                return Block(role, "text", json.dumps(part["input"]), ttl=ttl(part))
+            case "code_execution_tool_result":
+                return Block(role, "text", json.dumps(part["content"]), ttl=ttl(part))
             case "tool_use":
                 only(part, "type", "id", "name", "input", "caller", "cache_control")
                 require(re.fullmatch(r"[\w-]{1,64}", part["id"], re.ASCII), "tool_use.id: String should match pattern")
@@ -325,15 +344,17 @@ class Responses(OpenAI):
                     require(is_followed, f"Item '{ids[at]}' was provided without its required following item.")
                     blocks.append(Block("assistant", "reasoning", item["encrypted_content"]))
                 case "function_call":
-                    only(item, "type", "id", "status", "call_id", "name", "arguments")
+                    only(item, "type", "id", "status", "call_id", "name", "arguments", "caller")
                     blocks.append(call(item["call_id"], item["name"], json.loads(item["arguments"])))
                 case "function_call_output":
-                    only(item, "type", "id", "status", "call_id", "output")
+                    only(item, "type", "id", "status", "call_id", "output", "caller")
                     blocks.append(result(item["call_id"], item["output"], item))
+                case "program" | "program_output":
+                    blocks.append(Block("assistant", "text", item.get("code") or item["result"]))
                 case _:
                     require(False, f"Item with id '{ids[at]}' not found. Items are not persisted.")
         require(not any(block.ttl for block in blocks), "Unknown parameter: 'cache_control'.")
-        return blocks
+        return with_calls_of_code(blocks, items)
 
     def check_size(self, prompt: Prompt, context: int) -> None:
         if prompt.tokens + prompt.max_tokens > context:

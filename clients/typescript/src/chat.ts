@@ -1,18 +1,20 @@
 // Defines `Chat`, the handle for one conversation. The handle remembers the format, settings and summariser.
 
+import { withDefaults, withExpiryOf } from "./data/defaults.js";
 import { conversationId, Id } from "./data/ids.js";
 import { digest } from "./data/json.js";
 import { messagesIn, withMessages } from "./data/messages.js";
 import { isFromModel } from "./data/metadata.js";
-import { rejectUnknown } from "./data/options.js";
+import { rejectNarrowing, rejectUnknown } from "./data/options.js";
 import { knownZone, timed } from "./data/times.js";
 import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
 import { Fence, fenced } from "./http/fence.js";
 import { Owner, OWNER_OPTIONS, OwnerOptions, withoutOwner } from "./http/owner.js";
 import type { TokenOptions } from "./http/token.js";
-import { backoff, isRefused, path, randomId, segment, sleep } from "./http/transport.js";
-import { normalised, staysApart, withInstructions } from "./model-call/instructions.js";
+import { backoff, ifAbsent, isRefused, path, randomId, segment, sleep } from "./http/transport.js";
+import { appendAnswer } from "./model-call/answered.js";
+import { normalised, ofMessages, staysApart, withInstructions } from "./model-call/instructions.js";
 import { Receipts } from "./model-call/receipts.js";
 import {
   announceProbe,
@@ -24,13 +26,13 @@ import {
   RetryQuery,
 } from "./model-call/recovery.js";
 import { stored, throwIfRejected } from "./model-call/responses.js";
-import { estimatorFor, ROOM_OPTIONS, splitRoom } from "./model-call/room.js";
+import { estimatorFor, queryFor, ROOM_OPTIONS, splitRoom } from "./model-call/room.js";
 import { areRunnable, GivenRequest, watched } from "./model-call/tool-runs.js";
 import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from "./recall/other-chats.js";
 import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall/this-chat.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
 import { readSent, Sent, SentOptions } from "./sent.js";
-import { expectsAuto, SETTINGS, warnOfIgnored, withDefaults } from "./settings.js";
+import { expectsAuto, missingMetadata, SETTINGS, warnOfIgnored } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
@@ -65,6 +67,7 @@ import type {
   ShowOptions,
   Switched,
   SwitchOptions,
+  Synced,
   SyncOptions,
   Window,
   WindowOptions,
@@ -261,10 +264,32 @@ export class Chat {
     return estimatorFor(this.room.model ?? this.options.model);
   }
 
-  private async checked<Written extends { created?: boolean }>(write: Promise<Written>): Promise<Written> {
-    const written = await write;
+  private async checked<Written extends Appended | Synced>(write: Promise<Written>): Promise<Written> {
+    const written = await this.labelled(write);
     warnOfIgnored(this.client, this.id, this.settings, expectsAuto(this.options), written.created);
     return written;
+  }
+
+  /**
+   * Gives a conversation that was empty until this write, as after a clear, the metadata keys that it lacks. The
+   * write's `version` then includes that change, unless another writer has come between.
+   */
+  private async labelled<Written extends Appended | Synced>(write: Promise<Written>): Promise<Written> {
+    const written = await write;
+    const { appended, first_seq, seq }: Partial<Appended & Synced> = written;
+    if ((appended ? appended[0] : (first_seq ?? seq)) !== 1 || written.created || !this.settings.metadata)
+      return written;
+    let isNext = false;
+    const missing = (now: Conversation) => {
+      isNext = now.version === written.version;
+      const entries = missingMetadata(this.settings, now);
+      return entries.length > 0 ? Object.fromEntries(entries) : undefined;
+    };
+    // The messages are stored, so an error would only make the caller store them twice.
+    const isAdded = await this.reviseMetadata(missing, { since: written.version }).catch((error) =>
+      console.warn(`fastpaca: could not add the handle's metadata to ${this.id}:`, error),
+    );
+    return isAdded && isNext ? { ...written, version: written.version + 1 } : written;
   }
 
   /**
@@ -273,14 +298,15 @@ export class Chat {
    */
   note(kind: string, data: unknown, options: Omit<AppendOptions, "format"> = {}): Promise<Appended> {
     const event = { role: "assistant", parts: [{ type: `data-${kind}`, data }] };
-    return this.client.append(this.id, event, { create: this.create, ...options });
+    return this.labelled(this.client.append(this.id, event, { create: this.create, ...options }));
   }
 
   /**
    * Merges keys, such as a rating, into the metadata of the message with this seq or ID. A `null` value removes its
    * key.
    */
-  patchEvent(event: number | string, metadata: Metadata): Promise<Patched> {
+  async patchEvent(event: number | string, metadata: Metadata): Promise<Patched> {
+    rejectNarrowing(arguments[2]);
     return this.client.patchEvent(this.id, event, metadata);
   }
 
@@ -308,7 +334,8 @@ export class Chat {
    *
    * If no attempt succeeds, throws the provider's first rejection of an invalid request, or the last error if that is
    * of another kind. Throws `Refused` with the code `over_budget` if a required message does not fit,
-   * `awaiting_results` if a tool call has no result yet, or `erased` if the conversation was cleared during the call.
+   * `awaiting_results` if a tool call has no result yet, `moved_on` if the request's last message was rewound or edited
+   * during the call, or `erased` if the conversation was cleared.
    *
    * ```ts
    * const response = await chat.complete((request) => openai.chat.completions.create({ model, ...request }));
@@ -324,6 +351,7 @@ export class Chat {
     // tools again.
     if (format === "ai-sdk") throw new TypeError("with the AI SDK, use turn() of fastpaca/ai-sdk");
     let receipt: string | undefined;
+    let version: number;
     const fence = new Fence(this.client, this.id);
     const recovery = new Recovery(this.callerWith(fence.client), () => ({ receipt }));
     recovery.isInFunction = true;
@@ -335,7 +363,7 @@ export class Chat {
       try {
         const read = await this.repeatableRequest(fence.client, options, recovery.query);
         fence.bind(read.version);
-        ({ receipt, given } = read);
+        ({ receipt, given, version } = read);
         signal?.throwIfAborted();
         const response = await this.running(() => call(read.request));
         await throwIfRejected(response, this.others.hasExpanded);
@@ -352,7 +380,9 @@ export class Chat {
       await recovery.succeeded();
       return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
         if (messages.length === 0) return;
-        await unlessAborted(this.appendWith(fence.client, messages, { format, usage, receipt }), signal);
+        const append = (if_transcript?: number) =>
+          this.appendWith(fence.client, messages, { format, usage, receipt, if_transcript });
+        await unlessAborted(appendAnswer(fence.client, this.id, version, append), signal);
       });
     };
     return unlessAborted(attempt().then(finish), signal).finally(() => {
@@ -400,10 +430,8 @@ export class Chat {
   ): Promise<{ request: any; version: number; receipt?: string; probe?: boolean }> {
     const { format = this.format, cache_ttl = this.cacheTtl, ...options } = given;
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
-    const instructions = normalised(
-      format,
-      options.instructions ?? this.options.instructions ?? this.base.instructions,
-    );
+    const own = options.instructions ?? this.options.instructions;
+    const instructions = own == null ? ofMessages(format, this.base.instructions) : normalised(format, own);
     const send = (query: WindowOptions) => {
       const preamble = [
         query.instructions ? undefined : instructions,
@@ -423,9 +451,8 @@ export class Chat {
     const window = { ...read.window, request: withMessages(read.window.request, read.messages) };
     const { policy } = this.create;
     const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
-    const { systemInstruction, ...rest } = instructions
-      ? withInstructions(format, window, instructions, isAuto)
-      : window.request;
+    const merged = instructions ? withInstructions(format, window, instructions, isAuto) : window.request;
+    const { systemInstruction, ...rest } = merged;
     // Move `systemInstruction` into `config`, because Gemini's SDK ignores the field anywhere else.
     const request = systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
     return { request, version: window.version, receipt: window.receipt, probe: window.probe };
@@ -437,6 +464,7 @@ export class Chat {
    * not recognise, pass no error. Never rejects.
    */
   async reportOverflow(error?: unknown): Promise<boolean> {
+    rejectNarrowing(arguments[1]);
     this.receipts.moveOn();
     const caller = this.callerWith(this.client);
     return (await reportOverflow(caller, { receipt: this.receipts.newest }, error)) !== undefined;
@@ -447,11 +475,13 @@ export class Chat {
    * look up messages that no longer fit its window.
    */
   recallTool({ format = this.format, ...options }: RecallOptions & ToolFormat = {}): any {
+    rejectNarrowing(options);
     return toolFor(format, RECALL_DEFINITION, (input) => this.recall(input, options));
   }
 
   /** Runs a call of `recall_conversation`, given its arguments as an object or as JSON, and returns the result. */
-  recall(input: unknown, options: RecallOptions = {}): Promise<string> {
+  async recall(input: unknown, options: RecallOptions = {}): Promise<string> {
+    rejectNarrowing(options);
     return recall(this.client.http, this.id, input, options);
   }
 
@@ -460,6 +490,7 @@ export class Chat {
    * search the chats that the option `others` selects.
    */
   recallOthersTool({ format = this.format, ...options }: RecallOthersOptions & ToolFormat = {}): any {
+    rejectNarrowing(options);
     this.others.checkIsGiven();
     return toolFor(format, OTHERS_DEFINITION, (input) => this.recallOthers(input, options));
   }
@@ -469,7 +500,8 @@ export class Chat {
    * returned string unchanged as the tool's result. The string contains only a reference to the excerpts, which
    * `request`, `complete` and `reply` replace with their text for each model call.
    */
-  recallOthers(input: unknown, options: RecallOthersOptions = {}): Promise<string> {
+  async recallOthers(input: unknown, options: RecallOthersOptions = {}): Promise<string> {
+    rejectNarrowing(options);
     if (this.calls.running > 0 || this.calls.runsTools) {
       const remedy = "Run the tool outside it, append the result, and read the next request.";
       this.client.http.warnOnce(`a function that runs tools gives its model no excerpts of other chats. ${remedy}`);
@@ -480,7 +512,8 @@ export class Chat {
   /**
    * Returns the conversation ID and seq of each still available message that a result of `recall_other_chats` quotes.
    */
-  sources(result: string): Promise<ExcerptSource[]> {
+  async sources(result: string): Promise<ExcerptSource[]> {
+    rejectNarrowing(arguments[1]);
     return this.others.sources(result);
   }
 
@@ -495,7 +528,7 @@ export class Chat {
   ): Promise<W> {
     const [given, query] = splitRoom(options);
     this.room = this.roomWith(given);
-    const window = await send({ ...query, ...this.room });
+    const window = await send({ ...query, ...this.room, ...queryFor(this.room) });
     warnOfIgnored(this.client, this.id, this.settings, expectsAuto(this.options));
     if (window.compaction_due && !this.client.jobs.has(`summary ${this.id}`)) void this.summariseOrWarn();
     return window;
@@ -520,7 +553,8 @@ export class Chat {
    * format than the handle's, the server translates the transcript, unless it contains `UIMessage`s and the format is
    * `ai-sdk`. Without a format, returns the stored events. A missing conversation returns an empty list.
    */
-  async messages<Message = any>({ media }: Pick<ShowOptions, "media"> = {}): Promise<Message[]> {
+  async messages<Message = any>({ media, ...unknown }: Pick<ShowOptions, "media"> = {}): Promise<Message[]> {
+    this.client.http.warnOfUnknown("messages", unknown);
     const messages: Message[] = [];
     const query = { format: this.format, include_taken_back: false, media };
     let hasForeign = false;
@@ -609,11 +643,39 @@ export class Chat {
 
   /**
    * Stops all open replies, or the one with this ID, even if another process writes them. Their text so far is stored.
+   * Without an ID, it also stops a turn with `due` or `attempts` that waits for a worker or runs tools.
    */
   async stop(which: string | StopOptions = {}): Promise<Outcome[]> {
+    rejectNarrowing(arguments[1]);
     const { http } = this.client;
-    const open = which && typeof which === "string" ? [{ id: which }] : await this.openReplies(Object(which));
-    return Promise.all(open.map(({ id }) => http.json<Outcome>("POST", path(this.id, `/replies/${segment(id)}/stop`))));
+    const stop = (id: string) => http.json<Outcome>("POST", path(this.id, `/replies/${segment(id)}/stop`));
+    if (which && typeof which === "string") return [await stop(which)];
+    const outcomes = await Promise.all((await this.openReplies(Object(which))).map(({ id }) => stop(id)));
+    // A listed reply may have ended meanwhile, with tool calls or a loss, so that its turn would go on.
+    if (outcomes.every(({ status }) => status !== "stopped")) await this.stopOwedTurn();
+    return outcomes;
+  }
+
+  /**
+   * Returns `{ status: "open" }` while the reply with this ID is open, and its outcome for ten minutes after its end.
+   * Otherwise returns `undefined`.
+   */
+  async replyStatus(id: string): Promise<Outcome | { status: "open" } | undefined> {
+    rejectNarrowing(arguments[1]);
+    return this.client.http
+      .json<Outcome | { status: "open" }>("GET", path(this.id, `/replies/${segment(id)}`))
+      .catch(ifAbsent(undefined));
+  }
+
+  /** Stops a turn that has opted in, which has `losses`. The calls of any other turn may await an approval. */
+  private async stopOwedTurn(): Promise<void> {
+    const { http } = this.client;
+    try {
+      const { losses } = await http.json<{ losses?: number }>("GET", path(this.id, "/queue"));
+      if (losses !== undefined) await http.json("POST", path(this.id, "/replies/current/stop"));
+    } catch (error) {
+      if (!isRefused(error, "not_found")) throw error;
+    }
   }
 
   private async openReplies({ wait_seconds = 0, ...unknown }: StopOptions): Promise<{ id: string }[]> {
@@ -632,6 +694,7 @@ export class Chat {
 
   /** Returns the messages that wait after an append with `if_replying: "queue"`, in their stored form, oldest first. */
   async queued(): Promise<QueuedMessage[]> {
+    rejectNarrowing(arguments[0]);
     return (await this.client.http.json<{ messages: QueuedMessage[] }>("GET", path(this.id, "/queue"))).messages;
   }
 
@@ -640,6 +703,7 @@ export class Chat {
    * messages have already moved into the transcript.
    */
   async withdraw(queued: number): Promise<void> {
+    rejectNarrowing(arguments[1]);
     await this.client.http.json("DELETE", path(this.id, `/queue/${segment(String(queued))}`));
   }
 
@@ -664,6 +728,7 @@ export class Chat {
    * this client is already summarising the conversation, waits for that job to finish first.
    */
   async summarise(summarise = this.summariser): Promise<number> {
+    rejectNarrowing(arguments[1] ?? summarise);
     if (summarise === undefined) throw new TypeError("summaries need a model: conversation(id, { summarise })");
     const name = `summary ${this.id}`;
     while (this.client.jobs.has(name)) await this.client.jobs.get(name);
@@ -686,7 +751,8 @@ export class Chat {
    * Reports which messages the model was sent for a reply, and why the others were left out. Pass the seq or the ID of
    * the reply's stored message.
    */
-  sent(reply: number | string, options: SentOptions = {}): Promise<Sent> {
+  async sent(reply: number | string, options: SentOptions = {}): Promise<Sent> {
+    rejectNarrowing(options);
     return readSent(this.client.http, this.id, reply, options);
   }
 
@@ -761,6 +827,7 @@ export class Chat {
    * Copies the settings and the first `atSeq` events, by default all, to the new conversation `id`. Returns its handle.
    */
   async fork(id: Id, atSeq?: number): Promise<Chat> {
+    rejectNarrowing(arguments[2] ?? atSeq);
     const fork = new Chat(this.root, id, { ...this.options, since: undefined });
     const source = await this.get();
     const fork_of = { id: this.id, at_seq: atSeq ?? source.last_seq, since: source.version };
@@ -769,7 +836,8 @@ export class Chat {
   }
 
   /** Returns the conversation's settings and state. Throws `not_found` if it does not exist. */
-  get(): Promise<Conversation> {
+  async get(): Promise<Conversation> {
+    rejectNarrowing(arguments[0]);
     return this.client.get(this.id);
   }
 
@@ -777,7 +845,8 @@ export class Chat {
    * Returns the conversation's current version and a digest of its history, which identify the messages that a share
    * link shows. Store both values with the link, and pass them to `token` for each guest.
    */
-  fingerprint(): Promise<{ at_version: number; fingerprint: string }> {
+  async fingerprint(): Promise<{ at_version: number; fingerprint: string }> {
+    rejectNarrowing(arguments[0]);
     return this.client.http.json("GET", path(this.id, "/fingerprint"));
   }
 
@@ -799,6 +868,8 @@ export class Chat {
      */
     create?: boolean;
   }): Promise<Conversation> {
+    // A condition would cover only the settings, and not the request for the metadata.
+    rejectNarrowing(metadata ? settings : { ...settings, if_version: undefined });
     const patch = async () => {
       if (metadata) await this.client.patchMetadata(this.id, metadata, { touch });
       return this.get();
@@ -831,6 +902,7 @@ export class Chat {
     change: (now: Conversation) => Metadata | undefined,
     {
       since,
+      ...unknown
     }: {
       /**
        * The conversation's `version` when your job began. If the conversation was cleared since, nothing is written. The
@@ -839,6 +911,7 @@ export class Chat {
       since?: number | undefined;
     } = {},
   ): Promise<boolean> {
+    this.client.http.warnOfUnknown("reviseMetadata", unknown);
     const fence = new Fence(this.client, this.id, since);
     for (let attempt = 1; ; attempt++) {
       try {
@@ -867,12 +940,14 @@ export class Chat {
   }
 
   /** Permanently erases the content of one message, named by its seq or its ID. A placeholder keeps its position. */
-  redact(event: number | string): ReturnType<Endpoints["redact"]> {
+  async redact(event: number | string): ReturnType<Endpoints["redact"]> {
+    rejectNarrowing(arguments[1]);
     return this.client.redact(this.id, event);
   }
 
   /** Marks the conversation as deleted, which makes it read-only but keeps its data. Use `erase` to remove the data. */
-  delete(): Promise<void> {
+  async delete(): Promise<void> {
+    rejectNarrowing(arguments[0]);
     return this.client.delete(this.id);
   }
 
@@ -880,27 +955,31 @@ export class Chat {
    * Permanently erases the conversation. It becomes unreadable immediately, and its data is deleted from disk in the
    * background. Returns the number that identifies this erasure. To continue under the same ID, use `clear`.
    */
-  erase(): Promise<{ erasure: number }> {
+  async erase(): Promise<{ erasure: number }> {
+    rejectNarrowing(arguments[0]);
     return this.client.erase(this.id);
   }
 
   /**
    * Erases the conversation, and resolves to an empty one with the same ID and this handle's settings and owner.
    *
-   * The stored metadata, such as a title, is erased too. Forks keep their copy of the text. Replies and summaries that
-   * are in progress store nothing more, but your own appends need the option `since` for that.
+   * The expiry stays, unless this handle sets one. The stored metadata, such as a title, is erased too. Forks keep
+   * their copy of the text. Replies and summaries that are in progress store nothing more, but your own appends need
+   * the option `since` for that.
    *
    * The conversation need not exist. If this call fails, repeat it, because appends may be rejected until then. Throws
    * `not_owner` if the conversation has another owner than `owned_by`, or if another owner has created it between the
    * two steps.
    */
   async clear(): Promise<Conversation> {
+    rejectNarrowing(arguments[0]);
+    const old = await this.get().catch(ifAbsent({}));
     // `precondition_failed` means that the erasure's response was lost, and that the ID was created again meanwhile.
     await this.erase().catch((error) => isRefused(error, "not_found", "precondition_failed") || Promise.reject(error));
     this.base.forget();
     this.receipts.moveOn();
     this.client.http.failedProbes.delete(this.id);
-    return (this.owner?.client ?? this.root).create(this.id, this.create);
+    return (this.owner?.client ?? this.root).create(this.id, withExpiryOf(old, this.create));
   }
 
   /**

@@ -9,6 +9,7 @@ import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 
 import { Fastpaca } from "./client.js";
+import { rejectNarrowing } from "./data/options.js";
 import { randomId, sleep } from "./http/transport.js";
 
 const START_MAX_MS = 60_000;
@@ -92,6 +93,7 @@ class Server {
     private readonly dataDir: string | undefined,
     { binary = program(), settings, ...unknown }: EmbeddedOptions,
   ) {
+    rejectNarrowing(unknown);
     if (Object.keys(unknown).length > 0)
       console.warn(`fastpaca: embedded ignored these unknown options: ${Object.keys(unknown).join(", ")}`);
     const scratch = mkdtempSync(resolve(tmpdir(), "fastpaca-"));

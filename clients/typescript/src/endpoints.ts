@@ -1,8 +1,11 @@
 // The state of a client, and the methods that wrap the HTTP API's routes for conversations.
 
+import { withDefaults } from "./data/defaults.js";
 import { conversationId, Id } from "./data/ids.js";
 import { hasResult, withMetadata } from "./data/metadata.js";
+import { rejectNarrowing } from "./data/options.js";
 import { Recent } from "./data/recent.js";
+import { dueTurn } from "./due-turn.js";
 import { follow } from "./follow.js";
 import { unlessAborted } from "./http/abort.js";
 import { variable, withoutPassword } from "./http/foreign.js";
@@ -65,6 +68,11 @@ function nodeUrls(given: string | readonly string[]): string[] {
   return given === "" ? [""] : listed.map((url) => url.replace(/\/+$/, ""));
 }
 
+function rangeIn(options: object): object {
+  const { from_seq, to_seq, fromSeq, toSeq } = Object(options);
+  return { from_seq, to_seq, fromSeq, toSeq };
+}
+
 export class Endpoints {
   /** The URL of the first node in `urls`. */
   readonly url: string;
@@ -76,6 +84,8 @@ export class Endpoints {
    * @internal The background jobs, such as replies and summaries, that `close` waits for. The promises never reject.
    */
   readonly jobs = new Map<string, Promise<unknown>>();
+  /** @internal The functions that stop this client's calls of `work`. */
+  readonly onClose = new Set<() => void>();
   /** @internal The pairs of a conversation ID and a handle's settings that `warnOfIgnored` has already checked. */
   readonly checked = new Set<string>();
   /** @internal */
@@ -119,7 +129,7 @@ export class Endpoints {
     this.http.warnOfUnknown("new Fastpaca", unknown);
   }
 
-  /** Creates a conversation, or changes its settings. */
+  /** Creates a conversation, or changes its settings. To drop keys of its metadata, pass `if_version`. */
   async put(conversation: Id, settings: PutOptions = {}): Promise<Conversation> {
     return this.http.json("PUT", path(conversation), settings);
   }
@@ -129,13 +139,16 @@ export class Endpoints {
    * metadata.
    */
   async create(conversation: Id, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
+    // A fork inherits its settings.
+    const body = settings.fork_of ? settings : withDefaults(settings);
     return this.http
-      .json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
+      .json<Conversation>("PUT", path(conversation), body, { headers: { "if-none-match": "*" } })
       .catch((error) => (isRefused(error, "precondition_failed") ? this.get(conversation) : Promise.reject(error)));
   }
 
   /** Returns a conversation's settings and state. Throws `not_found` if it does not exist. */
   async get(conversation: Id): Promise<Conversation> {
+    rejectNarrowing(arguments[1]);
     return this.http.json("GET", path(conversation));
   }
 
@@ -227,6 +240,7 @@ export class Endpoints {
 
   /** Merges keys into the metadata of the message with this seq or ID. A `null` value removes its key. */
   async patchEvent(conversation: Id, event: number | string, metadata: Metadata): Promise<Patched> {
+    rejectNarrowing(arguments[3]);
     return this.http.json("PATCH", eventPath(conversation, event, "/metadata"), { metadata });
   }
 
@@ -254,8 +268,12 @@ export class Endpoints {
     const body = Array.isArray(event) ? { events } : { event: events[0] };
     const patience = events.some(hasResult) ? OUTLASTS_OUTAGE : undefined;
     const url = path(conversation, "/events");
-    const request = { ...rest, ...body, idempotency_key };
-    return unlessAborted(this.http.json("POST", url, request, { patience, signal }), signal);
+    const turn = dueTurn(conversation);
+    const request = { ...rest, ...(turn?.isBetweenReplies && turn.conditionFor(rest)), ...body, idempotency_key };
+    const sent = this.http.json<Appended | Queued>("POST", url, request, { patience, signal });
+    const appended = await unlessAborted(sent, signal);
+    turn?.noteWrite(appended);
+    return appended;
   }
 
   /**
@@ -287,12 +305,15 @@ export class Endpoints {
     toSeq: number | undefined,
     query: EventsOptions,
   ): AsyncGenerator<EventPage<Event>> {
+    // The range comes from the arguments, and would overwrite one in `query`.
+    for (const misplaced of [fromSeq, toSeq, rangeIn(query)]) rejectNarrowing(misplaced);
     const order = query.order ?? (query.q ? "desc" : undefined);
     let left = query.limit ?? Infinity;
     // Omit the default `from_seq`, because the server does not accept `from_seq` together with `id` or `after`.
     const from_seq = fromSeq === 1 ? undefined : fromSeq;
     let range: object = { from_seq, to_seq: toSeq };
-    while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
+    if (fromSeq > (toSeq ?? Infinity)) return;
+    while (left > 0) {
       const url = path(conversation, "/events", { ...query, ...range, order, limit: Math.min(left, PAGE_MAX) });
       const page = await this.http.json<EventPage<Event>>("GET", url, undefined, { waitMs: 1000 * (query.wait ?? 0) });
       yield query.media === "link"
@@ -332,12 +353,14 @@ export class Endpoints {
    * end: -2 rewinds the newest two events.
    */
   async rewind(conversation: Id, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
+    rejectNarrowing(rangeIn(options));
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
   }
 
   /** Switches the transcript to the branch that contains this event. */
   async switch(conversation: Id, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
+    rejectNarrowing(rangeIn(options));
     return this.http.json("POST", path(conversation, "/switch"), { ...options, to_seq: toSeq });
   }
 
@@ -363,6 +386,7 @@ export class Endpoints {
       if_version?: number;
     } = {},
   ): Promise<{ version: number }> {
+    rejectNarrowing(rangeIn(options));
     const { seq } =
       typeof event === "number"
         ? { seq: event }
@@ -378,6 +402,7 @@ export class Endpoints {
 
   /** Creates the conversation `id` as a copy of the first `atSeq` events of `conversation`, by default all events. */
   async fork(conversation: Id, id: Id, atSeq?: number): Promise<Conversation> {
+    rejectNarrowing(arguments[3] ?? atSeq);
     const target = conversationId(id);
     const at_seq = atSeq ?? (await this.get(conversation)).last_seq;
     return this.put(target, { fork_of: { id: conversationId(conversation), at_seq } });
@@ -393,12 +418,14 @@ export class Endpoints {
 
   /** Permanently erases the content of one message, named by its seq or its ID. A placeholder keeps its position. */
   async redact(conversation: Id, event: number | string): Promise<Redaction> {
+    rejectNarrowing(arguments[2]);
     this.recent.forget(conversationId(conversation));
     return this.http.json("DELETE", eventPath(conversation, event));
   }
 
   /** Marks a conversation as deleted, which makes it read-only but keeps its data. Use `erase` to remove the data. */
   async delete(conversation: Id): Promise<void> {
+    rejectNarrowing(arguments[1]);
     await this.http.json("DELETE", path(conversation));
   }
 
@@ -407,6 +434,7 @@ export class Endpoints {
    * background. Returns the number that identifies this erasure.
    */
   async erase(conversation: Id): Promise<{ erasure: number }> {
+    rejectNarrowing(arguments[1]);
     this.recent.forget(conversationId(conversation));
     return this.http.json("DELETE", path(conversation, "", { erase: true }));
   }
@@ -430,8 +458,9 @@ export class Endpoints {
     return sign(this.#keyName, this.#key, user, options);
   }
 
-  /** Waits for this client's background jobs, such as the replies and summaries that it is writing. */
+  /** Stops `work`, and waits for this client's background jobs, such as replies and summaries. */
   async close(): Promise<void> {
+    for (const stop of this.onClose) stop();
     while (this.jobs.size > 0) await Promise.all(this.jobs.values());
   }
 

@@ -17,4 +17,5 @@ export type { Summarise } from "./summaries.js";
 export type { Base, ChatSynced, ChatSyncOptions } from "./sync.js";
 export type { TokenOptions } from "./http/token.js";
 export type { OpenReply, Transcript, WatchOptions } from "./transcript.js";
+export type { WorkHandler, WorkOptions } from "./work.js";
 export * from "./types.js";

@@ -9,7 +9,7 @@ import type { ConversationPage, ListOptions, Metadata, SearchOptions } from "./t
 /**
  * The default duration of a long poll. It is below the 60 seconds after which many proxies close a silent connection.
  */
-const WAIT_SECONDS = 55;
+export const WAIT_SECONDS = 55;
 /** How long a response may be overdue after a long poll's wait has ended, before the node counts as failed. */
 const LATE_MAX_MS = 10_000;
 /**
@@ -17,7 +17,7 @@ const LATE_MAX_MS = 10_000;
  * message.
  */
 const REQUEST_INTERVAL_MS = 500;
-/** The time between two requests when long polls are unavailable, as with servers up to release 0.7.0. */
+/** The time between two requests when long polls are unavailable, as during an outage. */
 const POLL_INTERVAL_MS = 5_000;
 const FILTERS = ["owned_by", "metadata", "metadata_contains", "not_metadata", "prefix", "status", "queue"];
 const LIST_OPTIONS = [...FILTERS, "q", "q_in", "q_versions", "order", "limit", "cursor", "wait", "consistency"];
@@ -133,7 +133,7 @@ export async function* watchConversations(
 }
 
 /** Requests the list once, without retries. Returns no page if the list's ETag is unchanged after `waitSeconds`. */
-async function readIfChanged(
+export async function readIfChanged(
   http: Http,
   path: string,
   etag: string | null,

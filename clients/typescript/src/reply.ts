@@ -2,7 +2,9 @@
 // iterates over the chunks.
 
 import { chunkEncoder } from "./data/json.js";
+import { rejectNarrowing } from "./data/options.js";
 import { Reader, readerOf, Stream } from "./data/streams.js";
+import { DueTurn, dueTurn } from "./due-turn.js";
 import {
   Http,
   isFinal,
@@ -74,6 +76,19 @@ export interface ReplyOptions {
    * reply is also abandoned after one hour.
    */
   idle_seconds?: number | undefined;
+  /**
+   * Lets a worker (`work`) continue the turn if this process dies. The turn is `failed` once it has lost this many
+   * workers, from 1 to 20. Pass it with every reply of the turn. If a lost worker was running tools, the next reply
+   * throws `awaiting_results`: append results for its `tool_call_ids`, and reply again. The default is the value of
+   * `work` in its handler. Otherwise nobody continues the turn.
+   */
+  attempts?: number | undefined;
+  /**
+   * With `attempts`: how many seconds may pass between the end of a reply with tool calls and the next reply, before
+   * this worker counts as lost. From 5 to 3,600. The default is the value of `work` in its handler. Otherwise the turn
+   * waits for the results indefinitely, as for a human.
+   */
+  tool_seconds?: number | undefined;
   /**
    * How many milliseconds to collect chunks between two writes to the server, capped at half of `idle_seconds`. Raise
    * it if your host limits the number of outgoing requests. The default is 0, which writes chunks as soon as possible.
@@ -155,7 +170,10 @@ export class Reply<T> implements AsyncIterable<T> {
     options: ReplyOptions,
     requests: Requests,
   ): Promise<Reply<T>> {
-    const { id = randomId(), batch_ms = 0, isUrgent, ...body } = options;
+    const due = dueTurn(conversation);
+    const { attempts = due?.options.attempts, tool_seconds = due?.options.tool_seconds } = options;
+    const { id = randomId(), batch_ms = 0, isUrgent, ...given } = options;
+    const body = { ...given, attempts, tool_seconds, ...due?.conditionFor(given) };
     const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
     // Keep each attempt short, so that the writer can fail over to another node before the reply's idle timeout.
     const patience = { totalMs: idleMs + RECOVERY_MS, attemptMs: Math.min(ATTEMPT_MAX_MS, idleMs / 4) };
@@ -184,6 +202,7 @@ export class Reply<T> implements AsyncIterable<T> {
         begun.next,
         source,
         requests,
+        { due, hasAttempts: attempts !== undefined },
       );
     } catch (error) {
       if (typeof source !== "function") readerOf(source).close();
@@ -203,6 +222,7 @@ export class Reply<T> implements AsyncIterable<T> {
     private next: number,
     source: Source<T>,
     requests: Requests,
+    private readonly turn: { due?: DueTurn; hasAttempts: boolean },
   ) {
     const { others } = requests.caller;
     this.mayQuote = others.isOn;
@@ -210,7 +230,11 @@ export class Reply<T> implements AsyncIterable<T> {
     void this.read(source, requests);
     const writing = new AbortController();
     const watched = this.abortWhenEnded(writing.signal);
-    this.outcome = this.write().finally(() => {
+    const written = this.write().then((outcome) => {
+      turn.due?.noteEnd(outcome, outcome.finish_reason === "tool_calls");
+      return outcome;
+    });
+    this.outcome = written.finally(() => {
       this.isOver = true;
       unwatch();
       // Give the long poll a moment to complete, as it does when the reply ends. Aborting the poll would close
@@ -226,6 +250,7 @@ export class Reply<T> implements AsyncIterable<T> {
         if (!this.isObserved) console.warn(`fastpaca: reply ${id} failed:`, this.mayQuote ? labelOf(error) : error);
       },
     );
+    turn.due?.noteBegin(this.settled);
   }
 
   /** A signal for the model call. It is aborted if the reply fails, or is stopped before the model has finished. */
@@ -244,6 +269,7 @@ export class Reply<T> implements AsyncIterable<T> {
    * even if the queue is empty.
    */
   async takeQueued(): Promise<number[]> {
+    rejectNarrowing(arguments[0]);
     await this.flush();
     return new Promise((resolve, reject) => {
       this.steps.push(() => this.takeBetweenRounds().then(resolve, reject));
@@ -404,6 +430,8 @@ export class Reply<T> implements AsyncIterable<T> {
         this.model.abort();
         return { failed: true, error };
       });
+      if (isRefused(error, "awaiting_results") && this.turn.hasAttempts && this.chunks.length === 0)
+        throw await this.endOverLostCalls(error);
       const textOf = this.mayQuote ? labelOf : describe;
       const end = this.post<Outcome>("end", {}, failed ? { failed, error: textOf(error) } : { next: this.next });
       if (!failed) return await end;
@@ -414,6 +442,17 @@ export class Reply<T> implements AsyncIterable<T> {
       this.model.abort();
       return this.http.json("GET", `${this.url}?wait=30`);
     }
+  }
+
+  /**
+   * Ends a reply that could not call the model, because tool calls still await their results. A failure would end the
+   * turn. An empty end leaves the turn to the caller, who can append the results. Returns the error for the caller.
+   */
+  private async endOverLostCalls(error: Refused): Promise<Refused> {
+    const outcome = await this.post<Outcome>("end", {}, { events: [] });
+    this.turn.due?.noteEnd(outcome, true);
+    error.details.version = error.body.version = outcome.version;
+    return error;
   }
 
   /**

@@ -1,5 +1,4 @@
-// Adds defaults to the application's settings for a new conversation, and compares the application's settings with the
-// stored settings of an existing conversation.
+// Compares the application's settings with the stored settings of an existing conversation.
 
 import { encode } from "./data/json.js";
 import type { Endpoints } from "./endpoints.js";
@@ -21,11 +20,6 @@ const SERVERS_POLICY = { strategy: "last_n", config: { limit: 400 } };
 
 /** The names of the `Settings`. */
 export const SETTINGS = ["token_budget", "trigger_ratio", "policy", "metadata", "expires_in_seconds", "expires_at"];
-
-/** Returns a new conversation's settings. The policy defaults to `auto`, and the budget to `context_tokens`. */
-export function withDefaults(settings: Settings, context_tokens?: number): Settings {
-  return { ...settings, token_budget: settings.token_budget ?? context_tokens, policy: settings.policy ?? "auto" };
-}
 
 /**
  * Returns the given settings that differ from the conversation's stored settings. Ignores metadata and an existing
@@ -61,7 +55,7 @@ export function expectsAuto({ policy, context_tokens }: Settings & Pick<Room, "c
 }
 
 /**
- * Warns if the conversation has the server's default policy, because neither a handle nor `turn` has created it. Any
+ * Warns if the conversation has the server's default policy, because no handle, `create` or `turn` has created it. Any
  * other policy was set on purpose.
  */
 export function warnOfDefaultPolicy(client: Endpoints, { policy }: Conversation): void {

@@ -2,7 +2,7 @@
 
 import { Http, isRefused, path } from "./http/transport.js";
 import { describe } from "./model-call/recovery.js";
-import { estimatorFor, readFor } from "./model-call/room.js";
+import { estimatorFor, queryFor, readFor } from "./model-call/room.js";
 import type { Plan, Room } from "./types.js";
 
 /** How many times one job may redo a summary because the messages changed while the model was summarising them. */
@@ -32,7 +32,7 @@ export async function summariseByPlan(http: Http, id: string, summarise: Summari
   let last: Plan | undefined;
   let input_tokens: number | undefined;
   for (let stored = 0, stale = 0; ;) {
-    const plan: Plan | undefined = await readFor(http, id, "/compaction", { ...room, input_tokens });
+    const plan: Plan | undefined = await readFor(http, id, "/compaction", { ...room, ...queryFor(room), input_tokens });
     if (plan === undefined) return stored;
     const { from_seq, to_seq, read_version } = plan;
     if (from_seq === last?.from_seq && to_seq === last.to_seq) {

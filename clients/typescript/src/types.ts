@@ -19,9 +19,10 @@ export type Query = Record<string, string | number | boolean | undefined>;
 export type IfReplying = "reject" | "stop" | "proceed";
 /**
  * What queued messages wait for: the end of the open reply (`awaits_reply`), or the result or approval of a tool call
- * (`awaits_results`). `due` means that the wait is over, and your application should now begin a reply to the messages.
+ * (`awaits_results`). `due` means that your application should now begin a reply. `failed` means that a turn with
+ * `attempts` has failed, or has lost its last worker.
  */
-export type QueueState = "awaits_reply" | "awaits_results" | "due";
+export type QueueState = "awaits_reply" | "awaits_results" | "due" | "failed";
 
 /**
  * A system prompt: a string, your provider's content blocks, or system messages. Any cache breakpoints that you set in
@@ -271,14 +272,14 @@ export interface Settings {
   trigger_ratio?: number | undefined;
   /**
    * The rule that selects which messages a model receives. If omitted, an existing conversation keeps its policy. A new
-   * conversation uses `auto` if a `Chat` or `turn` creates it, and otherwise the server's `last_n` (up to 400 of the
-   * newest messages).
+   * conversation uses `auto` if a `Chat`, `create` or `turn` creates it, and otherwise the server's `last_n` (up to 400
+   * of the newest messages).
    */
   policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
   /**
    * Your own data about the conversation, such as its user and title. If the conversation exists, `put` replaces all
-   * its metadata, `update` merges these keys, `turn` adds only missing keys, and other calls change nothing. If
-   * omitted, existing metadata is kept, and a new conversation has none.
+   * its metadata, `update` merges these keys, `turn` and a `Chat`'s first message add only missing keys, and other
+   * calls change nothing. If omitted, existing metadata is kept, and a new conversation has none.
    */
   metadata?: Metadata | undefined;
   /**
@@ -370,6 +371,8 @@ export interface ListedConversation extends Conversation {
    * needs a reply.
    */
   queue?: QueueState;
+  /** How many workers the current turn has lost. Absent if it has lost none. */
+  losses?: number;
   /** Where the search matched. Present only in search results. */
   hit?: Hit;
 }
@@ -383,9 +386,10 @@ export type MetadataFilter = Record<string, string | number | boolean | (string 
 export interface ListOptions extends SearchOptions {
   /**
    * The sort order: by ID (`id`), most recently changed first (`updated`), or most recently created first (`created`).
-   * The default is `updated` in a search or with `queue`, and otherwise `id`.
+   * With `queue: "due"`, `oldest` begins with the conversation that has been due longest. The default is `updated` in a
+   * search or with `queue`, and otherwise `id`.
    */
-  order?: "id" | "updated" | "created" | undefined;
+  order?: "id" | "updated" | "created" | "oldest" | undefined;
   /** Lists only conversations whose ID begins with this string. By default, any ID matches. */
   prefix?: string | undefined;
   /** Lists `active`, `tombstoned` (deleted) or `all` conversations. The default is `all`, but `active` with a token. */
@@ -465,6 +469,7 @@ export interface Room {
   /**
    * The size of the model's context in tokens, which the messages share with the instructions, tools and output. If
    * neither the call nor its `Chat` sets it, the default is `budget_tokens`, or else the conversation's `token_budget`.
+   * On a `Chat`, the default budget of 8,000 covers only the messages.
    */
   context_tokens?: number | undefined;
   /**
@@ -557,6 +562,8 @@ export interface WindowOptions extends ReadOptions, Room {
    * `preamble_id`, so that the server notices that the model's input has changed.
    */
   lacks?: string | undefined;
+  /** @internal Set if the model's context size is unknown, so that the budget covers only the messages. */
+  messages_only?: boolean | undefined;
   /**
    * Selects a shorter or simpler request after the provider has rejected a request. Pass the `retry` value that the
    * server's `/recovery` route returned. `complete` and `reply` set this option automatically. By default, the normal
@@ -703,6 +710,11 @@ export interface AppendOptions {
    * Keys to merge into the conversation's metadata, atomically with the write. `null` removes a key. None by default.
    */
   metadata?: Metadata | undefined;
+  /**
+   * Makes a reply due, so that a worker (`work`) answers even if this process dies. Not with `if_replying: "proceed"`.
+   * The default is `false`.
+   */
+  due?: boolean | undefined;
   /**
    * Removes all events after this seq from the transcript before appending, in one atomic step. A negative value counts
    * from the end: -2 rewinds the newest two events. The log keeps the rewound events. By default, nothing is rewound.
@@ -1067,9 +1079,9 @@ export interface Redaction {
   version: number;
   /** The summaries that were ended, because they may have repeated the message. */
   ended_summaries: SeqRange[];
-  /** The seqs of the recall tool's results that quoted the message, and were redacted too. */
+  /** The seqs of the events in which a result of the recall tool quoted the message, and was redacted too. */
   redacted_results: number[];
-  /** The seqs of events that still quote the message in such a result, because they have other parts too. */
+  /** The seqs of events that still quote the message in such a result. Empty once an upgrade is final. */
   quoted_by: number[];
   /** The summaries that cover the message and stay. */
   summaries: SeqRange[];
@@ -1077,7 +1089,6 @@ export interface Redaction {
 
 /**
  * One change of a conversation. To resume after a frame, pass its `version` as the cursor, together with its `history`.
- * Servers up to 0.6.0 send no `history`.
  */
 export type Frame = Change & { history?: string };
 

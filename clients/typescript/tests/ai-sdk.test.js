@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { Fastpaca } from "fastpaca";
 import { history, resume, turn } from "fastpaca/ai-sdk";
 
-import { all, fp, KEY, model, textOf, until } from "./support.js";
+import { all, fp, KEY, model, textOf, until, wiping } from "./support.js";
 
 const user = (id, text) => ({ id, role: "user", parts: [{ type: "text", text }] });
 const step = (...chunks) => [
@@ -88,6 +88,24 @@ test("a page that regenerates or edits at a redacted message must reload, and no
     await assert.rejects(post("redacted", user("u1", "Hello"), says("Hi"), body), { code: "moved_on" });
   }
   assert.deepEqual(await texts("redacted"), ["Noted"]);
+});
+
+test("a stale regenerate rewinds later turns only if it names its message, or the route allows it", async () => {
+  const regenerate = (id, body, options) =>
+    post(id, user("u1", "Rome?"), says("Pantheon"), { trigger: "regenerate-message", ...body }, options);
+  for (const [body, options] of [[{ messageId: "u1" }], [{}, { rewind: true }]]) {
+    const id = crypto.randomUUID();
+    await post(id, user("u1", "Rome?"), says("Forum"));
+    await post(id, user("u2", "And then?"), says("Dinner"));
+    await assert.rejects(regenerate(id), { code: "moved_on" });
+    assert.deepEqual(await texts(id), ["Rome?", "Forum", "And then?", "Dinner"]);
+    await regenerate(id, body, options);
+    assert.deepEqual(await texts(id), ["Rome?", "Pantheon"]);
+    // A message without a reply does not block the page.
+    await fp.append(id, user("u3", "Hello?"), { format: "ai-sdk" });
+    await regenerate(id);
+    assert.deepEqual(await texts(id), ["Rome?", "Pantheon"]);
+  }
 });
 
 test("regenerating and editing replace what follows, and a repeated request does not", async () => {
@@ -386,7 +404,7 @@ test("a link that comes back from the page stands for its file", async () => {
   assert.match(linked.parts[0].url, /^https:\/\/chat\.example\.org\/v1\/conversations\/links\//);
   const requests = [
     { messages: [linked, reply, user("u2", "Sure?")] },
-    { messages: [linked], trigger: "regenerate-message" },
+    { messages: [linked], trigger: "regenerate-message", messageId: reply.id },
     { messages: [{ ...linked, parts: [...linked.parts, { type: "text", text: "Edited" }] }], messageId: "u1" },
   ];
   for (const body of requests)
@@ -417,4 +435,31 @@ test("a history can be read in pages, and with a share token", async () => {
   );
   const token = await fp.conversation("paged").token("guest", { at_version: 2, see: "messages" });
   assert.deepEqual((await history(new Fastpaca(fp.url, token), "paged")).messages, whole.messages.slice(0, 2));
+});
+
+test("a redacted text leaves the reply that has recalled it, and every file", async (t) => {
+  const { client, wipe } = await wiping(t);
+  const send = async (message, chunks) => {
+    const { request, save, done } = await turn(client, { id: "passport", message });
+    const fed = model();
+    fed.end(...chunks);
+    await all(save(fed.stream));
+    await done;
+    return JSON.stringify(request.messages);
+  };
+  const chat = client.conversation("passport");
+  await send(user("u1", "My passport is QZ4711."), says("Noted."));
+  const recalled = [
+    { type: "tool-input-available", toolCallId: "r", toolName: "recall_conversation", input: {} },
+    { type: "tool-output-available", toolCallId: "r", output: await chat.recall({ query: "passport" }) },
+  ];
+  await send(user("u2", "Book it."), [...step(...recalled).slice(0, -1), ...says("Booked.").slice(1)]);
+  assert.match(await send(user("u3", "Thanks."), says("Gladly.")), /QZ4711.*QZ4711.*Booked/);
+
+  assert.deepEqual((await chat.redact("u1")).redacted_results, [4]);
+  const input = await send(user("u4", "Bye."), says("Bye."));
+  assert.ok(!input.includes("QZ4711") && input.includes("Booked."), input);
+  await client.create("other");
+  const files = await wipe("other");
+  assert.ok(!files.includes("QZ4711") && files.includes("Booked."));
 });

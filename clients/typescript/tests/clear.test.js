@@ -28,6 +28,46 @@ test("a cleared chat is empty, and has the settings of the handle", async () => 
   assert.deepEqual([(await chat.messages()).length, (await fork.messages()).length], [3, 2]);
 });
 
+test("a clear keeps the expiry, unless the handle sets one", async () => {
+  for (const expiry of [{ expires_in_seconds: 3_600 }, { expires_at: "2099-01-01T00:00:00.000Z" }]) {
+    const { id } = await fp.put(crypto.randomUUID(), expiry);
+    const expiryAfter = async (options) => {
+      const entries = Object.entries(await fp.conversation(id, options).clear());
+      return Object.fromEntries(entries.filter(([name]) => name.startsWith("expires")));
+    };
+    assert.deepEqual(await expiryAfter({}), expiry);
+    assert.deepEqual(await expiryAfter({ expires_in_seconds: 60 }), { expires_in_seconds: 60 });
+    assert.deepEqual(await expiryAfter({ expires_in_seconds: null }), {});
+  }
+});
+
+test("only the first message after a clear brings the missing metadata", async () => {
+  for (const write of [
+    (chat) => chat.append(user("Hello")),
+    (chat) => chat.append(user("Hello"), assistant("Hi")),
+    (chat) => chat.sync([user("Hello"), assistant("Hi")]),
+    (chat) => chat.note("progress", 1),
+  ]) {
+    const chat = newChat({ owned_by, metadata: { temporary: true, title: "New" } });
+    await chat.append(user("Old"));
+    await fp.conversation(chat.id, { owned_by }).clear();
+    await chat.update({ metadata: { title: "Mine" } });
+    assert.equal((await write(chat)).version, (await chat.get()).version);
+    assert.deepEqual((await chat.get()).metadata, { ...owned_by, temporary: true, title: "Mine" });
+    await chat.update({ metadata: { temporary: null } });
+    await chat.append(user("More"));
+    assert.deepEqual((await chat.get()).metadata, { ...owned_by, title: "Mine" });
+  }
+});
+
+test("an update of only settings honours `if_version`", async () => {
+  const chat = newChat();
+  const { version: if_version } = await chat.append(user("Hello"));
+  await assert.rejects(chat.update({ metadata: { title: "New" }, if_version }), TypeError);
+  assert.equal((await chat.update({ token_budget: 500, if_version })).token_budget, 500);
+  await assert.rejects(chat.update({ token_budget: 600, if_version }), { code: "conflict" });
+});
+
 for (const method of ["GET", "DELETE", "PUT"])
   test(`a clear leaves the chat that another owner has created before its ${method}`, async (t) => {
     const chat = newChat({ owned_by });

@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { Fastpaca } from "fastpaca";
 
-import { all, assistant, fp, KEY, proxy, user } from "./support.js";
+import { all, assistant, before, fp, KEY, proxy, user } from "./support.js";
 
 const rejection = (message) => Object.assign(new Error(message), { status: 400 });
 const notFound = (fields) => Object.assign(new Error("Not found"), { status: 404, ...fields });
@@ -217,4 +217,45 @@ test("a reply that reads its request twice still sends its probe", async (t) => 
   }
   await (await chat.reply(readTwice, { format: "text" })).wait();
   assert.deepEqual(requests.map(isWhole), [true, true]);
+});
+
+const seven = { choices: [{ message: assistant("Seven") }] };
+
+async function completeAfter(change, options) {
+  const chat = await begun({ format: "openai-chat", ...options });
+  await chat.note("progress", 1);
+  const other = fp.conversation(chat.id, { format: "openai-chat" });
+  const error = await chat.complete(() => change(other).then(() => seven)).catch((error) => error);
+  return [error.code, JSON.stringify(await all(chat.events())).includes("Seven")];
+}
+
+test("a response to a message that is gone is not stored", async () => {
+  for (const change of [
+    (chat) => chat.append([user("Three")], { rewind_to: 2 }),
+    (chat) => chat.edit(3, user("Three")),
+    (chat) => chat.remove(3),
+    (chat) => chat.edit(1, user("First")).then(() => chat.rewind(-2)),
+  ]) {
+    const outcome = await completeAfter(change, { token_budget: 1, context_tokens: 8_000 });
+    assert.deepEqual(outcome, ["moved_on", false], String(change));
+  }
+});
+
+test("other changes do not cost the response", async () => {
+  for (const change of [
+    (chat) => chat.note("progress", 2).then(() => chat.update({ metadata: { title: "Numbers" } })),
+    (chat) => chat.append(user("Three")),
+    (chat) => chat.remove(2),
+    (chat) => chat.rewind(3),
+    (chat) => chat.edit(2, assistant("No")).then(() => chat.edit(1, user("First"))),
+  ])
+    assert.deepEqual(await completeAfter(change), [undefined, true], String(change));
+});
+
+test("constant appends do not cost the response", async (t) => {
+  const chat = await begun({ format: "openai-chat" });
+  before(t, /^POST .*\/events\?since/, () => fp.append(chat.id, user("More")), Infinity);
+  await chat.complete(() => seven);
+  const messages = await chat.messages();
+  assert.deepEqual(messages.slice(-2), [user("More"), assistant("Seven")]);
 });

@@ -162,7 +162,7 @@ test("a chat that has the server's default policy is reported once", async (t) =
       const client = new Fastpaca(fp.url, KEY);
       const before = logged().length;
       for (const id of [crypto.randomUUID(), crypto.randomUUID()]) {
-        await fp.create(id, created);
+        await fp.put(id, created);
         await use(client, id, options);
       }
       await client.close();
@@ -188,4 +188,23 @@ test("without a context size, a long chat keeps its first message and marks the 
     await chat.append([...turns(100), user("And now?")]);
     assert.match(JSON.stringify(await chat.request()), /The task.*omitted/);
   }
+});
+
+test("without a context size, the budget covers only the messages", async () => {
+  assert.equal((await fp.create("prompted")).policy.strategy, "auto");
+  const instructions = "rule ".repeat(6_000);
+  const chat = fp.conversation("prompted", { format: "openai-chat", instructions, summarise: () => "Summary" });
+  for (let at = 0; at < 8; at++) {
+    await chat.append(user("Why? ".repeat(50)));
+    await chat.append([assistant("Because. ".repeat(70))], { usage: { prompt_tokens: 7_570 + at * 230 } });
+  }
+  await chat.append(user("And now?"));
+  for (const call of [{}, { tools }]) assert.equal((await chat.request(call)).messages.length, 18);
+  assert.equal(await chat.summarise(), 0);
+
+  const text = "clause ".repeat(14_000);
+  await chat.append(user(text));
+  await assert.rejects(chat.request(), { code: "over_budget" });
+  const message = { id: "long", role: "user", parts: [{ type: "text", text }] };
+  await assert.rejects(turn(fp, { id: "prompted-page", message }), { code: "over_budget" });
 });

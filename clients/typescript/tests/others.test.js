@@ -199,7 +199,9 @@ test("the scope is checked at once, implies the owner, and is out of the model's
 
   const [mine, theirs] = [await source(), await source("My passport is THEIRS.")];
   await assert.rejects(fp.conversation(theirs.id, { others: mine.others }).recallOthers({}), { code: "not_owner" });
-  const temporary = fp.conversation(crypto.randomUUID(), { others: mine.others, metadata: { temporary: true } });
+  await mine.chat.update({ metadata: { team: "a" } });
+  const metadata = { temporary: true, team: "a" };
+  const temporary = fp.conversation(crypto.randomUUID(), { others: mine.others, metadata });
   await temporary.append(user("My passport is lost."));
   const { chat } = await searched(mine, { others_except: { temporary: true }, owned_by: { team: "a" } });
   assert.deepEqual((await chat.get()).metadata, { ...mine.others, team: "a" });
@@ -281,4 +283,13 @@ test("the console denies no word to a reply that had excerpts, and does not sear
   );
   const as = (state) => ({ events: [], excerpts: [], ranges: [{ from_seq: 1, to_seq: 3, state, reasons: [] }] });
   assert.deepEqual([verdictOf("QZ4711", as("unknown")), verdictOf("mine", as("left_out"))], ["perhaps", "no"]);
+});
+
+test("only chats of the same owner are searched", async () => {
+  const others = { project: crypto.randomUUID() };
+  const open = (name) => fp.conversation(crypto.randomUUID(), { owned_by: { user: name }, others });
+  const chats = ["ana", "ben", "ben"].map(open);
+  for (const chat of chats) await chat.append(user("My salary"));
+  const result = await chats[2].recallOthers({ query: "salary" });
+  assert.deepEqual(await chats[2].sources(result), [{ conversation: chats[1].id, seq: 1 }]);
 });

@@ -68,7 +68,7 @@ export class Tab {
       unmount();
       this.chat = undefined;
     };
-    await within(1_000, () => view.chat, 5);
+    await within(30_000, () => view.chat, 5);
     await sleep(5);
     return this;
   }

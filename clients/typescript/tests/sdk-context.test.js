@@ -70,6 +70,37 @@ test("a run that outgrows the context keeps its task, reads each result whole, a
   assert.match(app.lastPrompt, /FIRST.*Thanks/);
 });
 
+test("a result for the provider's code is whole, takes no room and has no breakpoint", async () => {
+  const code = { ...use("code_execution", "code"), providerExecuted: true };
+  const caller = { type: "code_execution_20260120", toolId: "code" };
+  const ofCode = (id) => ({ ...use("read", id), providerMetadata: { anthropic: { caller } } });
+  const output = { type: "tool-result", toolCallId: "code", toolName: "code_execution", result: "41" };
+  const script = [says("EARLIER"), calls(code, ofCode("a")), calls(ofCode("b")), [output, ...says("It is 41.")]];
+  const { app, page } = await open(script, { size: () => 5_000 });
+  const inputSchema = ai.jsonSchema({ type: "object" });
+  app.tools.code_execution = {
+    type: "provider",
+    id: "test.code",
+    args: {},
+    inputSchema,
+    supportsDeferredResults: true,
+  };
+  const sent = [];
+  const { doStream } = app.model;
+  // The provider does not bill these results.
+  app.model.doStream = (call) => {
+    sent.push(call.prompt);
+    return doStream({ ...call, prompt: call.prompt.filter(({ role }) => role !== "tool") });
+  };
+  for (const question of ["Hello", "Add them up", "Thanks"]) await page.ask(question);
+  assert.equal(sent.length, 5);
+  for (const prompt of sent.slice(3)) {
+    assert.deepEqual(results(prompt), app.read);
+    assert.match(JSON.stringify(prompt), /EARLIER/);
+    assert.equal(prompt[breakpoints(prompt).at(-1)].role, "user");
+  }
+});
+
 test("a result that exceeds the context reaches the model as its beginning and end, also after an approval", async () => {
   for (const needsApproval of [false, true]) {
     const { app, page } = await open([calls("read")], { size: () => 20_000 });

@@ -802,6 +802,46 @@ timed("a message that fails waits for the user, and is stored once whether or no
   assert.deepEqual([site.prompts.length, tab.chat.unsent, tab.chat.pending], [3, [], undefined]);
 });
 
+timed("an unsent message stays on offer until the user resends or discards it", async () => {
+  const site = new Site([]);
+  const tab = await site.open();
+  tab.fates.write.push("unreachable", "unreachable");
+  for (const text of ["First", "Second"]) await tab.chat.sendMessage({ text });
+  await tab.reload();
+  await tab.chat.sendMessage({ text: "Third" });
+  await tab.chat.regenerate();
+  await tab.reload();
+  assert.deepEqual(texts(tab.chat.unsent), ["First", "Second"]);
+  tab.chat.discard(tab.chat.unsent[1]);
+  await tab.reload();
+  await tab.chat.resend(tab.chat.unsent[0]);
+  await shows(tab, ["Third", "Fine.", "First", "Fine."]);
+  assert.deepEqual(tab.chat.unsent, []);
+});
+
+timed("a message is not resent without a file that a reload has lost", async () => {
+  const site = new Site([]);
+  const tab = await site.open();
+  const image = (filename, bytes) => {
+    const url = `data:image/jpeg;base64,${randomBytes(bytes).toString("base64")}`;
+    return { type: "file", mediaType: "image/jpeg", filename, url };
+  };
+  const files = [image("icon.jpg", 1_000), image("photo.jpg", 140_000)];
+  tab.fates.write.push("unreachable");
+  await tab.chat.sendMessage({ text: "Look", files });
+  await tab.reload();
+  await tab.chat.resend(tab.chat.unsent[0]);
+  await sleep(20_000);
+  assert.match(tab.chat.error.message, /^Attach photo.jpg again/);
+  assert.deepEqual(await site.stored(), []);
+
+  const [message] = tab.chat.unsent;
+  await tab.chat.resend({ ...message, parts: message.parts.map((part) => (part.url === "" ? files[1] : part)) });
+  await shows(tab, ["Look", "Fine."]);
+  assert.deepEqual((await site.stored())[0].parts.slice(0, 2), files);
+  assert.deepEqual([tab.chat.unsent, tab.chat.error], [[], undefined]);
+});
+
 timed("an upload goes on after the user has opened another chat", async () => {
   const site = new Site([]);
   const tab = await site.open();
@@ -1123,6 +1163,34 @@ timed("a clear during a reply empties every page, and is no error", async () => 
     assert.deepEqual([tab.chat.queued, tab.chat.unsent, tab.chat.error, errors], [[], [], undefined, []]);
   }
 });
+
+for (const [moment, reply, isOffline] of [
+  ["before its first word", () => [new Pause(), ...says("Secret too")], false],
+  ["during its first reply", () => slowReply(30), false],
+  ["after its first reply, while the tab is offline", () => says("Secret too"), true],
+  ["after its first reply has failed, while the tab is offline", () => new Error("down"), true],
+])
+  timed(`a chat that is erased ${moment} empties, and keeps the next message on offer`, async () => {
+    const site = new Site([reply()]);
+    const tab = await site.open();
+    await sleep(500);
+    if (isOffline) tab.fates.read = Array(50).fill("unreachable");
+    void tab.chat.sendMessage({ text: "Secret" });
+    await sleep(1_000);
+    assert.equal(tab.chat.isErased, false);
+    await site.chat.erase();
+    tab.fates.read = [];
+    await shows(tab, [], 20_000);
+    assert.deepEqual([tab.chat.isErased, tab.chat.unsent, tab.chat.error], [true, [], undefined]);
+
+    await tab.chat.sendMessage({ text: "Hello" });
+    await soon(() => texts(tab.chat.unsent).join() === "Hello");
+    assert.equal(tab.chat.isErased, true);
+    await site.client.put(site.id);
+    await soon(() => !tab.chat.isErased, 20_000);
+    await tab.chat.resend(tab.chat.unsent[0]);
+    await shows(tab, ["Hello", "Fine."]);
+  });
 
 for (const comeback of ["reconnects", "reloads", "writes", "regenerates"])
   timed(`a tab that was offline during a clear and a new turn stores nothing old when it ${comeback}`, async () => {

@@ -150,16 +150,14 @@ class Walk {
     return [...chat.unsent, ...failed].some((message) => textOf(message) === text);
   }
 
-  /** A user who sees an unsent message and goes on has given it up. An edit also replaces the messages after it. */
-  goOn(tab, replaced = []) {
-    for (const said of this.said.filter((each) => each.tab === tab))
-      said.isGivenUp ||= [...tab.chat.unsent, ...replaced].some((message) => textOf(message) === said.text);
+  /** A user gives a message up by discarding or editing it. */
+  giveUp(tab, message) {
+    for (const said of this.said.filter((each) => each.tab === tab)) said.isGivenUp ||= textOf(message) === said.text;
   }
 
   say(tab, kind) {
     const message = this.write(tab, kind);
     if (tab.isBusy) return void tab.chat.queueMessage(message).catch(() => {});
-    this.goOn(tab);
     void tab.chat.sendMessage(message);
   }
 
@@ -184,19 +182,24 @@ class Walk {
     regenerate: (tab) => {
       if (tab.isBusy || tab.chat.messages.at(-1)?.role !== "assistant" || tab.chat.messages.at(-2)?.role !== "user")
         return;
-      this.goOn(tab);
       void tab.chat.regenerate();
     },
     edit: (tab) => {
       const edited = tab.chat.messages.findLast(({ role }) => role === "user");
       if (tab.isBusy || edited === undefined) return;
-      this.goOn(tab, [edited]);
+      this.giveUp(tab, edited);
       // The page may not have rendered the previous edit of this message yet, or the message after it.
       for (const said of this.said.filter((each) => each.tab === tab))
         said.isGivenUp ||= said.messageId === edited.id || Date.now() - said.at <= PAUSES_MS[0];
       void tab.chat.sendMessage({ ...this.write(tab, "edit", edited.id), messageId: edited.id });
     },
     resend: (tab) => this.resend(tab, tab.chat.unsent[0]),
+    discard: (tab) => {
+      const [message] = tab.chat.unsent;
+      if (message === undefined) return;
+      this.giveUp(tab, message);
+      tab.chat.discard(message);
+    },
     "load older": (tab) => void (this.setup.hasOldRoutes || tab.chat.loadOlder()),
   };
 

@@ -3,11 +3,10 @@
 
 import type { ModelMessage } from "ai";
 
-import { withProviderOptions } from "../model-call/instructions.js";
+import { MARKS_MAX, withProviderOptions } from "../model-call/instructions.js";
+import { forCodeIn } from "./callers.js";
 import { partsOf, withEachPart } from "./parts.js";
 
-/** The most cache breakpoints that Claude accepts in one request. */
-const MARKS_MAX = 4;
 /** How many content blocks before a prompt cache breakpoint Claude searches for a cached prefix. */
 const LOOKBACK_BLOCKS = 20;
 /** The provider option in which the server sets a prompt cache breakpoint, for each provider. */
@@ -37,13 +36,19 @@ export function withBreakpoints(
   const messages = [...given];
   const set = (at: number, mark?: Mark) => void (messages[at] = withMark(messages[at], mark));
   const isFull = () => [...others, ...messages, ...messages.flatMap(partsOf)].filter(hasMark).length >= MARKS_MAX;
+  // Claude accepts no breakpoint on a call from its code, or on the result.
+  const isForCode = forCodeIn(messages);
+  const placeUpTo = (at: number): number => {
+    while (at > windowEnd && partsOf(messages[at]).some(isForCode)) at--;
+    return at;
+  };
   set(windowEnd);
-  set(messages.length - 1, mark);
+  set(placeUpTo(messages.length - 1), mark);
 
   const first = messages.findIndex(({ role }) => role !== "system");
   if (messages.slice(previousEnd + 1).flatMap(partsOf).length >= LOOKBACK_BLOCKS) {
     if (isFull() && markOf(messages[first])) set(first);
-    if (!isFull()) set(previousEnd, mark);
+    if (!isFull()) set(placeUpTo(previousEnd), mark);
   }
   // If the window ends at its first message, keep the cache breakpoint on that message. The first message stays in the
   // request when the window is cut later, so its cache entry remains useful.

@@ -121,6 +121,12 @@ export function isEmptyReply({ parts }: UIMessage): boolean {
   return parts.every((part) => ["step-start", "reasoning", "custom"].includes(part?.type) || part?.text === "");
 }
 
+/** Whether a message's last step has text, and calls none of the application's tools. No step follows such a step. */
+export function endsWithAnswer({ parts }: UIMessage): boolean {
+  const step = parts.slice(parts.map((part) => part?.type).lastIndexOf("step-start") + 1);
+  return step.some((part) => part?.type === "text") && callsOf(step).every((call) => call.providerExecuted);
+}
+
 export function toolNameOf({ type, toolName }: Part): string {
   return (toolName as string | undefined) ?? type.slice("tool-".length);
 }
@@ -140,6 +146,13 @@ export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
     return response ? withResult(withApproval(call, response), response) : call;
   });
   return { ...stored, parts };
+}
+
+/** Returns a message whose worker was lost, with an error as the result of each call that still awaits one. */
+export function withLostCallsAnswered(stored: UIMessage): UIMessage {
+  const errorText = "Interrupted: there is no result, but the tool may have run.";
+  const parts = callsOf(stored.parts).map((call) => ({ ...call, state: "output-error", errorText }));
+  return withResponses(stored, { ...stored, parts });
 }
 
 function withApproval(call: Part, response: Part): Part {

@@ -54,8 +54,12 @@ export async function* withRequester(chunks: AsyncIterable<Chunk>): AsyncGenerat
     const requester: WindowFields["requester"] = Object(chunk.messageMetadata).window?.requester;
     if (requester === undefined || requester === named) continue;
     named = requester;
-    yield { type: REQUESTER_CHUNK, data: requester, transient: true } as Chunk;
+    yield requesterChunk(requester);
   }
+}
+
+export function requesterChunk(requester: string | null): Chunk {
+  return { type: REQUESTER_CHUNK, data: requester, transient: true } as Chunk;
 }
 
 export async function* forPage(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {

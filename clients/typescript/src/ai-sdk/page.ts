@@ -5,13 +5,11 @@ import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http/transport.js";
 import { hasSignedLinks } from "../http/links.js";
 import { owned, OwnerOptions, withoutOwner } from "../http/owner.js";
-import { readable } from "../data/streams.js";
 import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "../types.js";
 import { isConverted, UIMessage, withoutWindow } from "./message.js";
 import { forPage, withRequester } from "./metadata.js";
 import { withoutModelOutput } from "./outputs.js";
-import type { Chunk } from "./sdk.js";
-import { followed, forInstalledVersion, untilErased, withoutAutoSend } from "./stream.js";
+import { after, asResponse, followed, forInstalledVersion, untilErased, withoutAutoSend } from "./stream.js";
 
 /**
  * How many of the newest events `resume` searches for the page's last message. One event is not enough, because hidden
@@ -115,6 +113,8 @@ export interface State {
   history?: string;
   queued: { queued: number; message: UIMessage }[];
   due?: boolean;
+  /** Whether the turn has lost a worker, and goes on with another. */
+  isRetried?: boolean;
 }
 
 /**
@@ -123,11 +123,13 @@ export interface State {
  * empty queue.
  */
 export async function stateOf(client: Fastpaca, id: string): Promise<State> {
-  type Queue = { version: number; queue?: QueueState; messages: State["queued"] };
+  type Queue = { version: number; queue?: QueueState; losses?: number; messages: State["queued"] };
   try {
-    const { version, queue, messages } = await client.http.json<Queue>("GET", path(id, "/queue", { format: "ai-sdk" }));
+    const url = path(id, "/queue", { format: "ai-sdk" });
+    const { version, queue, losses, messages } = await client.http.json<Queue>("GET", url);
     const queued = messages.map((waiting) => ({ queued: waiting.queued, message: asShown(waiting) }));
-    return { version, history: client.http.history, queued, due: queue === "due" };
+    const isRetried = Boolean(losses) && queue !== "failed";
+    return { version, history: client.http.history, queued, due: queue === "due", isRetried };
   } catch (error) {
     if (isRefused(error, "forbidden")) return { version: 0, queued: [] };
     throw error;
@@ -265,7 +267,8 @@ export async function resumeFor(
   request?.signal.addEventListener("abort", close);
   if (request?.signal.aborted) close();
   const namesRequester = request && new URL(request.url).searchParams.has("requester");
-  const stored = untilErased(followed(client.http, id, afterVersion ?? undefined, connection.signal));
+  const url = path(id, "/replies/current/stream", { after_version: afterVersion ?? undefined });
+  const stored = untilErased(followed(client.http, id, url, connection.signal));
   const chunks = withoutAutoSend(forInstalledVersion(forPage(namesRequester ? withRequester(stored) : stored)));
   // Wait for the first chunk before responding. `useChat` stays `ready` until the response begins, so an empty reply
   // whose route has crashed cannot block the page.
@@ -280,13 +283,7 @@ export async function resumeFor(
     close();
     return new Response(null, { status: 204 });
   }
-  const headers = {
-    "content-type": "text/event-stream",
-    "cache-control": "no-cache",
-    "x-accel-buffering": "no",
-    "x-vercel-ai-ui-message-stream": "v1",
-  };
-  return new Response(readable(asEvents(first.value, chunks), close), { headers });
+  return asResponse(after(first.value, chunks), close);
 }
 
 /**
@@ -320,11 +317,4 @@ async function belongsOnPage(
     if (frame.version >= current) break;
   }
   return true;
-}
-
-async function* asEvents(first: Chunk, rest: AsyncIterable<Chunk>): AsyncGenerator<Uint8Array> {
-  const event = (data: string) => new TextEncoder().encode(`data: ${data}\n\n`);
-  yield event(JSON.stringify(first));
-  for await (const chunk of rest) yield event(JSON.stringify(chunk));
-  yield event("[DONE]");
 }

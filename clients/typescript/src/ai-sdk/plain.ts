@@ -4,7 +4,9 @@
 import type { ModelMessage, ToolResultPart } from "ai";
 
 import { isEqual } from "../data/json.js";
+import { forCodeIn } from "./callers.js";
 import { ModelPart, partsOf, withEachPart } from "./parts.js";
+import { cutOutput } from "./shorten.js";
 
 /**
  * Returns up to three increasingly simple versions of the messages, one for each fallback step: without reasoning and
@@ -39,9 +41,11 @@ function callIds(messages: ModelMessage[]): string[] {
 
 /**
  * Keeps only text, files, and the application's tool calls and results, and gives the calls simple IDs. A result keeps
- * its ID if its call is in an earlier, stored message, as after an approval.
+ * its ID if its call is in an earlier, stored message, as after an approval. A result for the provider's code is
+ * shortened, because the model now reads it.
  */
 function cleaned(messages: ModelMessage[]): ModelMessage[] {
+  const isForCode = forCodeIn(messages);
   const ids = new Map<string, string>();
   let count = 0;
   const clean = (role: string, { providerOptions, ...part }: any): ModelPart[] => {
@@ -50,6 +54,7 @@ function cleaned(messages: ModelMessage[]): ModelMessage[] {
     } else if (part.type !== "tool-result" || role !== "tool") {
       return ["text", "file", "image"].includes(part.type) ? [part] : [];
     }
+    if (part.type === "tool-result" && isForCode(part)) part.output = cutOutput(part.output);
     return [{ ...part, toolCallId: ids.get(part.toolCallId) ?? part.toolCallId }];
   };
   return messages

@@ -2,7 +2,7 @@
 
 import type { Fastpaca } from "../client.js";
 import { copy } from "../data/json.js";
-import { normalised, withInstructions } from "../model-call/instructions.js";
+import { ofMessages, withInstructions } from "../model-call/instructions.js";
 import type { FormattedEvent, Instructions, NextRequest, Part, RequestOptions } from "../types.js";
 import { explainDenials, restoreApproved } from "./approvals.js";
 import { checkWindow } from "./check.js";
@@ -71,7 +71,7 @@ async function readChanges(client: Fastpaca, id: string, query: RequestOptions):
 
 export function promptOf(window: NextRequest, given?: Instructions): Prompt {
   const { request } = window;
-  const instructions = normalised("ai-sdk", given);
+  const instructions = ofMessages("ai-sdk", given);
   if (instructions) return withInstructions("ai-sdk", window, instructions);
   if (!request.system) return request;
   // Move the window's system text, such as summaries, into `messages`. If that text were passed as `system`, it would

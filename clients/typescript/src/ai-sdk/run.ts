@@ -14,6 +14,7 @@ import { announceProbe, Attempt, firstQuery, Recovery } from "../model-call/reco
 import { referencesIn, statedTokens, withReplaced } from "../recall/references.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
+import { withoutCallsOfCode } from "./callers.js";
 import { checkSteps } from "./check.js";
 import type { Excerpts } from "./excerpts.js";
 import type { WindowFields } from "./metadata.js";
@@ -481,7 +482,8 @@ export class Run {
   }
 
   /** Returns the text to count, and the estimated tokens of the rest: files, delimiters and excerpts of other chats. */
-  private measure(messages: ModelMessage[]): { text: string; tokens: number } {
+  private measure(all: ModelMessage[]): { text: string; tokens: number } {
+    const messages = withoutCallsOfCode(all);
     const references = referencesIn(messages, this.isPlain);
     const { text, files } = contentOf(
       references.length > 0 ? withReplaced(messages, this.isPlain, () => "") : messages,

@@ -3,7 +3,7 @@
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
-import { isRefused, path, Refused } from "../http/transport.js";
+import { ifAbsent, path, Refused } from "../http/transport.js";
 import { omitOffered } from "../tab/delta.js";
 import { callsOf } from "../tab/messages.js";
 import { endOf, Loaded, messagesOf, numbersOf, Update } from "../tab/protocol.js";
@@ -80,7 +80,7 @@ async function updateFor(
   read: Read,
   wait_seconds?: number,
 ): Promise<Update<unknown, Loaded<unknown>>> {
-  const { version, queued, due, history } = await stateOf(client, id).catch(ifAbsent(ABSENT));
+  const { version, queued, due, isRetried, history } = await stateOf(client, id).catch(ifAbsent(ABSENT));
   // Detect whether the server was restored from a backup since the page loaded the chat, which changes the `history`
   // ID. After a restore, the same version number may refer to different messages. Older pages and servers send no such
   // ID.
@@ -99,7 +99,14 @@ async function updateFor(
   const hasQueue = query.get("queued") === numbersOf(queued) && !isRestored;
   // Offer long polls only if the chat exists, because the server cannot watch a nonexistent chat for changes.
   const mayWait = version > 0;
-  return { ...changes, ...replies, due, ...(!hasQueue && { queued }), ...(mayWait && { wait_seconds }) };
+  return {
+    ...changes,
+    ...replies,
+    due,
+    ...(isRetried && { retried: true }),
+    ...(!hasQueue && { queued }),
+    ...(mayWait && { wait_seconds }),
+  };
 }
 
 /** Reloads the whole range that the page has loaded, so that the page learns of a change to any of its messages. */
@@ -118,7 +125,10 @@ async function repliesOf(
   const { replies, last } = await client.http
     .json<Replies>("GET", path(id, "/replies"))
     .catch(ifAbsent<Replies>({ replies: [] }));
-  const hasFailed = last?.status === "failed" || last?.status === "abandoned";
+  // An abandoned reply is no failure if another worker takes its turn. Read the queue after the reply, since the
+  // reply may just have been abandoned.
+  const isGivenUp = last?.status === "abandoned" && !(await stateOf(client, id).catch(ifAbsent(ABSENT))).isRetried;
+  const hasFailed = last?.status === "failed" || (last && isGivenUp);
   if (replies.length === 0) return { replying: false, ...(hasFailed && { failed: last.id }) };
   return { replying: true, progress: replies.map((reply) => `${reply.id}:${reply.next}`).join() };
 }
@@ -195,12 +205,4 @@ async function untilChanged(
   } finally {
     clearTimeout(timer);
   }
-}
-
-/** Returns an error handler that turns `not_found` into `value`. A chat does not exist before its first message. */
-function ifAbsent<T>(value: T): (error: unknown) => T {
-  return (error) => {
-    if (isRefused(error, "not_found")) return value;
-    throw error;
-  };
 }

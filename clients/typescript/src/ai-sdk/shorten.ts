@@ -4,7 +4,8 @@
 import type { ModelMessage } from "ai";
 
 import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../recall/references.js";
-import { partsOf, withEachPart } from "./parts.js";
+import { codeOf, forCodeIn } from "./callers.js";
+import { ModelPart, partsOf, withEachPart } from "./parts.js";
 import { isRunningResult } from "./sdk.js";
 
 /**
@@ -41,14 +42,14 @@ export async function shortenTo(
     const share = (max - used) / (await count(newest));
     if (share >= 1) break;
     length = Math.max(CUT_CHARACTERS, Math.floor(0.8 * share * length));
-    newest = shortened(whole, length);
+    newest = shortened(whole, length, forCodeIn(whole));
   }
   return [...old.flat(), ...newest];
 }
 
 /**
- * Groups the messages into rounds: one model response with its tool results. While an asynchronous tool is running,
- * later responses join the same round, so that a call is never separated from its result.
+ * Groups the messages into rounds: one model response with its tool results. While an asynchronous tool or the
+ * provider's code is running, later responses join the same round, so that a call is never separated from its result.
  */
 function roundsOf(messages: ModelMessage[]): ModelMessage[][] {
   const rounds: ModelMessage[][] = [];
@@ -56,9 +57,12 @@ function roundsOf(messages: ModelMessage[]): ModelMessage[][] {
   for (const message of messages) {
     if (rounds.length === 0 || (message.role === "assistant" && running.size === 0)) rounds.push([]);
     rounds[rounds.length - 1].push(message);
-    for (const result of partsOf(message).filter((part) => part.type === "tool-result")) {
-      if (isRunningResult(result)) running.add(result.toolCallId);
-      else running.delete(result.toolCallId);
+    for (const part of partsOf(message)) {
+      const code = codeOf(part);
+      if (code !== undefined) running.add(code);
+      if (part.type !== "tool-result") continue;
+      if (isRunningResult(part)) running.add(part.toolCallId);
+      else running.delete(part.toolCallId);
     }
   }
   return rounds;
@@ -72,9 +76,10 @@ export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
 
 /**
  * Shortens each tool result, and each field of a tool input, in one model response to `length` characters. Calls that
- * the provider executed itself are not shortened, because the provider requires them unchanged.
+ * the provider executed itself are not shortened, because the provider requires them unchanged. Neither are the parts
+ * that `stays` selects.
  */
-function shortened(round: ModelMessage[], length: number): ModelMessage[] {
+function shortened(round: ModelMessage[], length: number, stays = (_: ModelPart) => false): ModelMessage[] {
   // Track how many characters remain for excerpts of other chats. A tool result contains only a reference to its
   // excerpts, and cannot be shortened. So keep such results until their excerpts exceed `length` in total, and replace
   // the later results with a placeholder.
@@ -87,6 +92,7 @@ function shortened(round: ModelMessage[], length: number): ModelMessage[] {
   };
   return round.map((message) =>
     withEachPart(message, (part) => {
+      if (stays(part)) return part;
       if (part.type === "tool-result" && message.role === "tool") return { ...part, output: cutResult(part) };
       if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length)
         return part;

@@ -5,7 +5,7 @@ import type { ModelMessage } from "ai";
 
 import { copy, digest, isEqual } from "../data/json.js";
 import { isRefused } from "../http/transport.js";
-import { normalised, staysApart } from "../model-call/instructions.js";
+import { ofMessages, staysApart } from "../model-call/instructions.js";
 import { CHANGED } from "../model-call/receipts.js";
 import { RECALL_TOOL } from "../recall/this-chat.js";
 import type { NextRequest, Room } from "../types.js";
@@ -60,8 +60,9 @@ export async function unfitted(
 ): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
   // Send only a digest of the instructions and tools, so that they do not count against the chat's token budget.
-  const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
-  const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
+  const preamble_id = digest([instructions, staysApart(ofMessages("ai-sdk", call.instructions), cache_ttl), tools]);
+  const recall = Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined;
+  const window = await read({ model, preamble_id, recall, messages_only: true });
   const expanding = async (step: Step) => excerpts.prepare(step, await prepareStep?.(step));
   const prepare = excerpts.others.isGiven ? expanding : prepareStep;
   const callbacks = {

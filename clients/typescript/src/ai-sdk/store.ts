@@ -3,6 +3,7 @@
 
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
+import { dueTurn } from "../due-turn.js";
 import { hasForeignLink } from "../http/links.js";
 import { isRefused, path, Refused } from "../http/transport.js";
 import { seenAsStored, STORED_PART } from "../tab/markers.js";
@@ -11,11 +12,13 @@ import type { Newest } from "./check.js";
 import {
   callsOf,
   ConvertDataPart,
+  endsWithAnswer,
   invalid,
   isEmptyReply,
   newUserMessage,
   UIMessage,
   userMessage,
+  withLostCallsAnswered,
   withResponses,
 } from "./message.js";
 
@@ -124,6 +127,7 @@ export class Store {
     if (event === undefined && this.wasStored(last)) throw movedOn("the message was erased");
     // Check for a stale page, unless the request only continues a stored message, which rewinds nothing.
     if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
+    if (known && trigger === "regenerate-message") await this.checkIsLastTurn(known);
     // With the option `rewind`, if the page continues or regenerates from a message on another branch, make that branch
     // the transcript. Do not switch for an edit, because the edited text would be lost.
     if (
@@ -153,17 +157,47 @@ export class Store {
       throw movedOn("the page has not seen the newest message");
   }
 
+  /**
+   * Throws `moved_on` if a regenerate that names no message would rewind a later user message with a finished reply.
+   * Such a request means the last reply, so its page is stale, unless `seen` or the option `rewind` says otherwise.
+   */
+  private async checkIsLastTurn({ seq }: Event): Promise<void> {
+    const { id, messageId, seen } = this.body;
+    if (messageId != null || seen !== undefined || this.options.rewind || seq >= this.lastSeq) return;
+    const query = { format: "ai-sdk", include_taken_back: false, media: "link" } as const;
+    let hasUserMessage = false;
+    for await (const { message } of this.client.events<Event>(id, seq + 1, undefined, query)) {
+      if (isNote(message)) continue;
+      hasUserMessage ||= message.role === "user";
+      const hasFailed = ["failed", "abandoned"].includes(message.metadata?.interrupted);
+      if (hasUserMessage && message.role === "assistant" && !hasFailed)
+        throw movedOn("the page has not seen the newest turn");
+    }
+  }
+
   /** Whether the page knows that this message was stored once, so that the message must not be stored again. */
   private wasStored({ id }: UIMessage): boolean {
     const { seen } = this.body;
     return Array.isArray(seen) && seen.includes(seenAsStored(id));
   }
 
-  /** Returns the transcript's last user message if its reply has failed or not begun. Otherwise throws `moved_on`. */
+  /**
+   * Returns the transcript's last user message if its reply has failed or not begun, or what a lost worker has stored
+   * of that reply. Otherwise throws `moved_on`.
+   */
   private async awaitingReply(): Promise<Stored> {
     const { http } = this.client;
     const { id } = this.body;
-    const { queue, messages } = await this.queue();
+    const { queue, messages, losses } = await this.queue();
+    // A worker takes only a turn that is still due, and none that was stopped or has failed since it was listed.
+    if (queue !== "due" && dueTurn(id)) throw movedOn("no reply is due");
+    const isPartOfTurn = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
+    const lost = queue === "due" && losses ? await this.newest(isPartOfTurn) : undefined;
+    if (lost?.message.role === "assistant" && fitsList(lost)) {
+      if (endsWithAnswer(lost.message)) return this.endAnsweredTurn();
+      // Continue the steps that a lost worker has stored. No tool runs again, since it may have had its effect.
+      return this.continueAs(lost, withLostCallsAnswered(lost.message));
+    }
     // Move queued messages to the transcript if they no longer have a turn to wait for (the state `due`). Messages can
     // be left in the queue in this state after a restore from a backup.
     if (queue === "due" && messages.length > 0) await http.json("POST", path(id, "/queue/take"), {});
@@ -171,7 +205,6 @@ export class Store {
     // since.
     const version = this.conversation?.version;
     if (version === undefined) throw changed();
-    const isPartOfTurn = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
     const newest = await this.newest(isPartOfTurn);
     // Require the transcript to end with a user message that still needs a reply. The server reports this as the queue
     // state `due`, but not for a message that was appended without waiting in the queue. So also accept a user message
@@ -180,6 +213,14 @@ export class Store {
       throw movedOn("no queued message awaits a reply");
     const message = { ...newest.message, parts: newest.message.parts ?? [] };
     return { version, seq: newest.seq, message, fromQueue: true };
+  }
+
+  /** Ends a turn whose worker was lost after the model's last step, by an empty reply, and throws `moved_on`. */
+  private async endAnsweredTurn(): Promise<never> {
+    const options = { format: "json", if_transcript: this.conversation?.version } as const;
+    const reply = await this.client.conversation(this.body.id).reply(async function* () {}, options);
+    await reply.wait();
+    throw movedOn("the lost worker had finished its answer");
   }
 
   /**
@@ -356,9 +397,14 @@ export class Store {
       // assistant message would move it after the user messages in the transcript.
       if (await this.isFollowedByDue(known)) return this.awaitingReply();
     }
+    return this.continueAs(known, message);
+  }
+
+  /** Stores `message`, which is the event's message with more approvals or results, for the reply to continue. */
+  private async continueAs(known: Event, message: UIMessage): Promise<Stored> {
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
     const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });
-    return { version, seq: appended[0] ?? known.seq, message, continues: true, messageId: stored.id };
+    return { version, seq: appended[0] ?? known.seq, message, continues: true, messageId: message.id };
   }
 
   /**
@@ -457,7 +503,7 @@ export class Store {
     return last === undefined || fits(last) ? last : (await this.read({ ...query, limit: LOOKUPS_MAX })).find(fits);
   }
 
-  private queue(): Promise<{ queue?: QueueState; messages: unknown[] }> {
+  private queue(): Promise<{ queue?: QueueState; losses?: number; messages: unknown[] }> {
     return this.client.http.json("GET", path(this.body.id, "/queue"));
   }
 

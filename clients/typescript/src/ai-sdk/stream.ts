@@ -1,5 +1,6 @@
 // Transforms the UI message stream: from the model to the stored reply, and from the stored reply to a page.
 
+import { readable } from "../data/streams.js";
 import { serverSentEvents } from "../http/sse.js";
 import { Http, isFinal, isRefused, path, randomId, segment, sleep } from "../http/transport.js";
 import type { Reply } from "../reply.js";
@@ -63,14 +64,8 @@ export async function* written(reply: Reply<Chunk>): AsyncGenerator<Chunk> {
   if (!["completed", "failed"].includes((await reply.wait()).status)) yield { type: "abort" };
 }
 
-/** Yields the chunks of a chat's current reply from the server, and reconnects if the connection is lost. */
-export async function* followed(
-  http: Http,
-  id: string,
-  after_version: unknown,
-  signal: AbortSignal,
-): AsyncGenerator<Chunk> {
-  let url = path(id, "/replies/current/stream", { after_version });
+/** Yields the chunks of the reply's stream at `url`, and reconnects if the connection is lost. */
+export async function* followed(http: Http, id: string, url: string, signal: AbortSignal): AsyncGenerator<Chunk> {
   for (let failures = 1; !signal.aborted; failures++) {
     const { node } = http;
     try {
@@ -148,4 +143,27 @@ export async function* forInstalledVersion(chunks: AsyncIterable<Chunk>): AsyncG
     yield isWhole ? chunk : (Object.fromEntries(required) as unknown as Chunk);
   }
   if (request) yield request;
+}
+
+/** Puts a chunk that was already read back in front of the rest. */
+export async function* after(first: Chunk, rest: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
+  yield first;
+  yield* rest;
+}
+
+/** Returns the response that `useChat` reads. `cancel` is called if the browser leaves. */
+export function asResponse(chunks: AsyncIterable<Chunk>, cancel?: () => void): Response {
+  const headers = {
+    "content-type": "text/event-stream",
+    "cache-control": "no-cache",
+    "x-accel-buffering": "no",
+    "x-vercel-ai-ui-message-stream": "v1",
+  };
+  return new Response(readable(asEvents(chunks), cancel), { headers });
+}
+
+async function* asEvents(chunks: AsyncIterable<Chunk>): AsyncGenerator<Uint8Array> {
+  const event = (data: string) => new TextEncoder().encode(`data: ${data}\n\n`);
+  for await (const chunk of chunks) yield event(JSON.stringify(chunk));
+  yield event("[DONE]");
 }

@@ -1,7 +1,7 @@
 // Provides the recall tools, and wraps the application's tools so that they wait until their call is stored.
 
 import type { Fastpaca } from "../client.js";
-import { owned, OwnerOptions } from "../http/owner.js";
+import { owned, OwnerOptions, withoutOwner } from "../http/owner.js";
 import { OTHERS_DEFINITION, RecallOthersOptions } from "../recall/other-chats.js";
 import type { RecallOptions } from "../recall/this-chat.js";
 import type { Metadata } from "../types.js";
@@ -18,7 +18,7 @@ const TOOLS = Symbol.for("fastpaca.tools");
 export function recallTool(client: Fastpaca, id: string, options: RecallOptions & OwnerOptions = {}): any {
   const chat = owned(client, id, options, ["max_tokens", "converted"]).conversation(id, { format: "ai-sdk" });
   const execute = (input: unknown, call?: { [TOOLS]?: Tools }) =>
-    chat.recall(input, { converted: converting(call?.[TOOLS]).converted?.split(","), ...options });
+    chat.recall(input, { converted: converting(call?.[TOOLS]).converted?.split(","), ...withoutOwner(options) });
   return { ...chat.recallTool(), execute };
 }
 

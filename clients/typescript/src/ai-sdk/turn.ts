@@ -2,14 +2,15 @@
 
 import { CHAT_OPTIONS, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
+import { withDefaults } from "../data/defaults.js";
 import { rejectUnknown } from "../data/options.js";
 import { knownZone } from "../data/times.js";
 import { Fence, fenced } from "../http/fence.js";
 import { Owner, withoutOwner } from "../http/owner.js";
-import { isRefused } from "../http/transport.js";
+import { ifAbsent, isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
 import { Others } from "../recall/other-chats.js";
-import { differences, expectsAuto, missingMetadata, warnOfDefaultPolicy, withDefaults } from "../settings.js";
+import { differences, expectsAuto, missingMetadata, warnOfDefaultPolicy } from "../settings.js";
 import type { Conversation, Instructions, Metadata, RequestOptions, Room, Settings } from "../types.js";
 import { Excerpts } from "./excerpts.js";
 import { ConvertDataPart, invalid } from "./message.js";
@@ -135,6 +136,19 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   idle_seconds?: number | undefined;
   /**
+   * Lets a worker (`work`) or an open page continue the turn if this process dies. The turn is `failed` once it has
+   * lost this many workers, from 1 to 20. The next `turn` with the trigger `reply-to-queue` keeps the finished steps,
+   * and tells the model that calls without a result may have run. The default is the value of `work` in its handler.
+   * Otherwise nobody continues the turn.
+   */
+  attempts?: number | undefined;
+  /**
+   * With `attempts`: how many seconds a reply that ends with tool calls waits for the page's results or approvals,
+   * before the turn continues without them. From 5 to 3,600. The default is the value of `work` in its handler.
+   * Otherwise the turn waits indefinitely.
+   */
+  tool_seconds?: number | undefined;
+  /**
    * How often streamed text is stored, in milliseconds. The default is 200. Raise it if your host limits outgoing
    * requests.
    */
@@ -153,6 +167,8 @@ export const TURN_OPTIONS = [
   "convertDataPart",
   "generateMessageId",
   "idle_seconds",
+  "attempts",
+  "tool_seconds",
   "batch_ms",
 ];
 
@@ -222,6 +238,8 @@ export async function turn<T extends Tools | undefined = undefined>(
     if_replying = "stop",
     rewind = false,
     idle_seconds,
+    attempts,
+    tool_seconds,
     batch_ms,
     generateMessageId,
     convertDataPart,
@@ -262,9 +280,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   };
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
-    const conversation = await chat
-      .get()
-      .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
+    const conversation = await chat.get().catch(ifAbsent(undefined));
     if (conversation) {
       bindToExisting(conversation.version);
       await applySettings(client, settings, conversation);
@@ -298,7 +314,8 @@ export async function turn<T extends Tools | undefined = undefined>(
       const writer = new Writer(messageId, continued?.message, fields, steps, pace, warn);
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // Beginning the reply acts as a lock: of several identical requests, only one succeeds and calls the model.
-      const begin = { if_transcript: storedAt, continues: continued?.seq, idle_seconds, estimator, ...batches };
+      const timers = { idle_seconds, attempts, tool_seconds };
+      const begin = { if_transcript: storedAt, continues: continued?.seq, estimator, ...timers, ...batches };
       const reply = await unlessChanged(chat.reply((signal) => writer.chunks(signal), begin));
       reply.outcome.then(
         (outcome) => shortcut.remember(stored, outcome, writer.closedId),

@@ -4,14 +4,14 @@ import { readable } from "../data/streams.js";
 import { sleep } from "../http/transport.js";
 import type { Reply } from "../reply.js";
 import type { UIMessage } from "./message.js";
-import { forPage, WindowFields, withWindow } from "./metadata.js";
+import { forPage, requesterChunk, WindowFields, withWindow } from "./metadata.js";
 import { withModelOutputs } from "./outputs.js";
 import { closesCall, Pace } from "./pace.js";
 import { MessageReceipt } from "./receipt.js";
 import { StepRecord } from "./record.js";
 import { Chunk, isKnownChunk } from "./sdk.js";
 import type { Calls } from "./steps.js";
-import { drain, framed, untilErased, withoutAutoSend, written } from "./stream.js";
+import { after, drain, framed, untilErased, withoutAutoSend, written } from "./stream.js";
 
 /** How long the reply waits for the route to call `save`, before it ends as failed. */
 const SAVE_MAX_MS = 120_000;
@@ -94,7 +94,10 @@ export class Writer {
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
     this.provide(stream);
     const chunks = forPage(this.pace.smoothed(untilErased(written(reply)), reply.settled));
-    return readable(withoutAutoSend(chunks, this.continued ? this.messageId : undefined)) as ReadableStream<C>;
+    const shown = withoutAutoSend(chunks, this.continued ? this.messageId : undefined);
+    // Only the hook sends a token. Getting it back tells the hook that its message is stored.
+    const { requester } = this.fields;
+    return readable(requester ? after(requesterChunk(requester), shown) : shown) as ReadableStream<C>;
   }
 
   async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {

@@ -25,10 +25,10 @@ export interface OwnerOptions {
    */
   owned_by?: Metadata;
   /**
-   * Selects the chats that the tool `recall_other_chats` may search, by metadata such as `{ user: "42" }`. The current
-   * conversation must match too, as for `owned_by`. Only a `Chat`, `turn` and `recallOthersTool` search, and other
-   * functions just make that ownership check. By default, the search is off. `null` turns it off explicitly, and
-   * requires `owned_by`.
+   * Selects the chats that the tool `recall_other_chats` may search, by metadata such as `{ user: "42" }`. They must
+   * also match `owned_by`, and the current conversation must match both. Only a `Chat`, `turn` and `recallOthersTool`
+   * search, and other functions just make that ownership check. By default, the search is off. `null` turns it off
+   * explicitly, and requires `owned_by`.
    */
   others?: Metadata | null;
   /**

@@ -3,6 +3,7 @@
 
 import { conversationId, Id } from "../data/ids.js";
 import { encode, parsed } from "../data/json.js";
+import { rejectNarrowing } from "../data/options.js";
 import {
   basicAuthorization,
   describeForeign,
@@ -28,9 +29,11 @@ const CHARACTERS_PER_MS = 1_000;
  */
 const URGENT_PAUSE_MAX_MS = 1_000;
 /** The parameters that this package adds automatically. No warning is logged if an older server ignores them. */
-const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
+const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait", "messages_only"];
 /** The preconditions that keep late writes out of a conversation. A server that is older than this package ignores them. */
 const FENCES = /\b(since|if_transcript)\b/;
+/** The fields with which a turn outlives its worker. A request throws if a server ignores one. */
+const TURN_FIELDS = ["due", "attempts", "tool_seconds"];
 const UNFENCED = "the server is too old to keep late writes out of a cleared or changed chat. Upgrade the server.";
 
 /** Limits a request's retries by time, instead of by the default number of attempts. */
@@ -81,6 +84,14 @@ export class Refused extends Error {
 
 export function isRefused(error: unknown, ...codes: string[]): error is Refused {
   return error instanceof Refused && codes.includes(error.code);
+}
+
+/** Returns an error handler that turns `not_found` into `value`. A chat does not exist before its first message. */
+export function ifAbsent<T>(value: T): (error: unknown) => T {
+  return (error) => {
+    if (isRefused(error, "not_found")) return value;
+    throw error;
+  };
 }
 
 const resent = new WeakSet<Refused>();
@@ -224,6 +235,12 @@ export class Http {
     const ignored = response.headers.get("fastpaca-ignored") ?? "";
     if (FENCES.test(ignored)) this.warnOnce(UNFENCED);
     const unknown = ignored.split(/,\s*/).filter((name) => name && !OPTIONAL.includes(name) && !FENCES.test(name));
+    const unsupported = unknown.filter((name) => TURN_FIELDS.includes(name)).join(", ");
+    if (unsupported && response.ok) {
+      await response.body?.cancel();
+      const message = `the server applied the request without ${unsupported}, so no worker would take the turn`;
+      throw new Refused(400, "unsupported", `${message}. Upgrade the server.`);
+    }
     if (unknown.length > 0) this.warnOnce(`the server ignored these unknown names: ${unknown.join(", ")}`);
     if (response.ok || (response.status === 304 && "if-none-match" in headers)) return response;
 
@@ -245,10 +262,11 @@ export class Http {
   }
 
   /**
-   * Warns once about the unknown options in `rest`. Use this method where the package reads the options itself. The
-   * server reports the unknown options that it receives.
+   * Warns once about the unknown options in `rest`, or throws if one narrows the request. Use this method where the
+   * package reads the options itself. The server reports the unknown options that it receives.
    */
   warnOfUnknown(method: string, rest: object): void {
+    rejectNarrowing(rest);
     const names = Object.keys(rest).join(", ");
     if (names) this.warnOnce(`${method} ignored these unknown options: ${names}`);
   }

@@ -36,6 +36,11 @@ export function splitRoom<Options extends Room>(options: Options): [Room, Omit<O
   ];
 }
 
+/** Returns the query parameters that tell the server whether a handle's budget stands for the model's context. */
+export function queryFor({ context_tokens }: Room): { messages_only?: true } {
+  return context_tokens ? {} : { messages_only: true };
+}
+
 export function readFor<T>(
   http: Http,
   id: string,

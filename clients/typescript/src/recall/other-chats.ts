@@ -101,7 +101,9 @@ export class Others {
   ) {
     if (options.others === null) this.lacks = "off";
     if (this.lacks || !("others" in options || "others_except" in options)) return;
-    const stated = Object.entries(scopeOf("others", options.others));
+    // The model searches only chats that the handle could open, so `owned_by` applies too.
+    const owner = "owned_by" in options ? scopeOf("owned_by", options.owned_by) : {};
+    const stated = Object.entries({ ...owner, ...scopeOf("others", options.others) });
     const excluded = "others_except" in options ? Object.entries(scopeOf("others_except", options.others_except)) : [];
     this.scope = Object.fromEntries([
       ...stated.map(([key, value]) => [`metadata.${key}`, Array.isArray(value) ? encode(value) : value]),

@@ -49,6 +49,8 @@ export class Context<Message extends UIMessage> {
    * becoming `ready` between the end of one stream and the start of the next.
    */
   isReplyRunning = false;
+  /** Whether a poll has found that the chat no longer exists, after the page had shown stored messages of it. */
+  isErased = false;
   private takenLedger?: Ledger;
 
   constructor(readonly tab: Owner<Message>) {

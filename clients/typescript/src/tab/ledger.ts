@@ -12,7 +12,7 @@ import type { Call } from "./messages.js";
 
 /**
  * The maximum length, in characters, of a file's data URL that is saved in the session storage with an unsent message.
- * A larger file is replaced by its name, because the storage is small and is shared with the application.
+ * A larger file is saved without its URL, because the storage is small and is shared with the application.
  */
 const SAVED_URL_MAX = 100_000;
 /**
@@ -244,12 +244,10 @@ function withoutUserInput(pending: PendingWork): PendingWork {
   return { ...pending, messages: [], answers: pending.answers.filter(({ fields }) => fields.approval === undefined) };
 }
 
-/** Replaces each file whose URL exceeds `SAVED_URL_MAX` with its name, so that the user sees what to attach again. */
+/** Empties each file's URL that exceeds `SAVED_URL_MAX`. The part stays, so that the user sees what to attach again. */
 function withoutLargeFiles(message: UIMessage): UIMessage {
   const parts = message.parts.map((part) =>
-    part.type === "file" && part.url.length > SAVED_URL_MAX
-      ? { type: "text" as const, text: `[${part.filename ?? part.mediaType}]` }
-      : part,
+    part.type === "file" && part.url.length > SAVED_URL_MAX ? { ...part, url: "" } : part,
   );
   return { ...message, parts };
 }

@@ -91,6 +91,14 @@ export class Log<Message extends UIMessage> {
     for (const id of idsOf(messages)) this.seen.add(id);
   }
 
+  /**
+   * Records that the chat exists. An erased chat has the version 0, like one that has not begun. So a page that still
+   * has that version would miss an erasure, unless its next poll loads the chat.
+   */
+  expectChat(): void {
+    this.needsLoad ||= this.stored.version === 0;
+  }
+
   /** Removes the IDs of all other messages from `seen`. */
   forgetAllBut(messages: Message[]): void {
     const kept = new Set(idsOf(messages));

@@ -4,8 +4,9 @@
 export const STORED_PART = "data-fastpaca-stored";
 
 /**
- * The type of the chunk in which a resumed stream reports the random token of the request that began the reply. A tab
- * recognises its own replies by this token. See `ownership.ts`.
+ * The type of the chunk in which a stream reports the random token of the request that began the reply. In a resumed
+ * stream, a tab recognises its own replies by this token: see `ownership.ts`. In the response to a message, the chunk
+ * shows that the route has called `turn`, so the message is stored.
  */
 export const REQUESTER_CHUNK = "data-fastpaca-requester";
 

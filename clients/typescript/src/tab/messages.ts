@@ -32,6 +32,11 @@ export function afterLastReply<Message extends UIMessage>(messages: Message[]): 
   return messages.slice(messages.map(({ role }) => role).lastIndexOf("assistant") + 1);
 }
 
+/** Returns the names of the files that an unsent message has lost in a reload. See `ledger.ts`. */
+export function lostFilesOf({ parts }: UIMessage): string[] {
+  return parts.flatMap((part) => (part.type === "file" && part.url === "" ? (part.filename ?? part.mediaType) : []));
+}
+
 export function callsOf(message?: UIMessage): Call[] {
   return message?.parts.filter((part): part is Call => "toolCallId" in part && part.state !== "input-streaming") ?? [];
 }

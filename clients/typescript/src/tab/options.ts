@@ -63,9 +63,8 @@ export interface TabState<Message> {
    */
   queued: { queued: number; message: Message }[];
   /**
-   * The user messages that could not be stored, and are no longer in `messages`. Offer `resend(message)` for each. They
-   * are discarded when the user sends or edits a message, or regenerates a reply, except right after a rejected message
-   * or a failed edit. Resending or queueing a message does not discard them.
+   * The user messages that could not be stored, and are no longer in `messages`. Offer `resend(message)` and
+   * `discard(message)` for each. After a reload, a file over 75 KB has an empty `url`, and must be attached again.
    */
   unsent: Message[];
   /**
@@ -85,6 +84,11 @@ export interface TabState<Message> {
   hasCaughtUp: boolean;
   /** Whether the chat has older messages, which `loadOlder` can fetch. */
   hasOlder: boolean;
+  /**
+   * Whether the chat was erased, was deleted or has expired while the page showed it. `messages` is then empty. An
+   * erased chat rejects new messages for ten minutes, so offer a new chat.
+   */
+  isErased: boolean;
 }
 
 export interface TabActions<Message extends UIMessage> {
@@ -101,9 +105,12 @@ export interface TabActions<Message extends UIMessage> {
   queueMessage(message: NewMessage<Message>): Promise<void>;
   /**
    * Sends a message from the `unsent` list again. Without an argument, retries the action that `pending` names.
-   * A message is never stored twice, and the promise never rejects.
+   * A message is never stored twice, and the promise never rejects. If a file of the message has an empty `url`, this
+   * only sets `error`: pass a copy of the message in which that part is replaced or removed.
    */
   resend(message?: Message): Promise<void>;
+  /** Removes a message from the `unsent` list without sending it. */
+  discard(message: Message): void;
   /** Loads the previous page of messages, if `hasOlder` is true. A failure is reported in `error`. */
   loadOlder(): Promise<void>;
 }

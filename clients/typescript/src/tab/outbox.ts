@@ -1,6 +1,6 @@
 // Tracks the user's messages from the moment they are sent until they are stored. Meanwhile, each is in one of three
 // places: among the page's messages, on its way to the queue, or in `unsent`. The hook never retries a message on its
-// own, because the user may no longer want to send it.
+// own, because the user may no longer want to send it. Nor does it drop one from `unsent`: only the user does.
 
 import type { UIMessage } from "ai";
 
@@ -54,9 +54,9 @@ export class Outbox<Message extends UIMessage> {
     this.ledger().removeMessages((outgoing) => isSame(outgoing.message, message));
   }
 
-  /** Discards the messages in `unsent`. A user who writes a new message has seen them, and chose not to resend them. */
-  clearUnsent(): void {
-    this.ledger().removeMessages(({ message }) => !this.places.has(message.id));
+  /** Removes a message from `unsent`. A message that is being sent again stays tracked. */
+  discard({ id }: Message): void {
+    if (!this.places.has(id)) this.ledger().removeMessages(({ message }) => message.id === id);
   }
 
   /** Stops tracking the messages that are stored, and those that the application has removed from the page. */

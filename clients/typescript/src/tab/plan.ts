@@ -31,7 +31,7 @@ export type Step =
 
 export interface Situation {
   replying: boolean;
-  /** Whether a message has moved from the queue to the transcript, and still needs a reply. */
+  /** Whether a reply is due: a message has moved from the queue to the transcript, or a turn needs a worker. */
   due: boolean;
   hasPendingStop: boolean;
   ownsLastReply: boolean;
@@ -63,7 +63,8 @@ function requestFor<Message extends UIMessage>(context: Context<Message>, now: S
   if (stored.role === "user") return now.due || stored.id === unanswered ? "reply-to-queue" : "rest";
   if (context.failedPost || answers.some(({ wasPosted }) => wasPosted)) return "repeat-tool-responses";
   // If the turn belongs to this tab, let the polling loop call `sendAutomaticallyWhen`. The SDK calls that callback
-  // when a stream ends, but the tab may have missed the end of the stream.
-  const isOwnTurn = answers.length > 0 || (turn.length > 0 && now.ownsLastReply);
+  // when a stream ends, but the tab may have missed the end of the stream. But the steps of a lost worker, whose turn
+  // is due, are for the next worker to continue.
+  const isOwnTurn = answers.length > 0 || (turn.length > 0 && now.ownsLastReply && !now.due);
   return isWholeReply(stored) && isOwnTurn ? "continue" : "rest";
 }

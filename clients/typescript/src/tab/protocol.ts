@@ -50,6 +50,8 @@ export interface Update<Message, Stored> {
   /** The queued messages. They are absent if the page's queue is current. */
   queued?: Queued<Message>[];
   due?: boolean;
+  /** Set if the turn has lost a worker, and goes on with another. The server has dropped the unfinished output. */
+  retried?: true;
   replying: boolean;
   /**
    * The last reply's ID, if the reply failed or was abandoned without storing a message. The cause is omitted, because

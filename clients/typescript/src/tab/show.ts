@@ -24,7 +24,7 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   const skipped = skippedMessages(context);
   for (const message of skipped) context.moveToUnsent(message);
 
-  const page = chat.messages;
+  const page = update.retried ? withoutDroppedReply(context) : chat.messages;
   const isOverruled = post?.outcome === "overruled";
   if (!update.stored && !isOverruled) return showWithResponses(context, page);
 
@@ -46,6 +46,7 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   const last = lastOf(log.transcript);
   const showsWholeReply = isWholeReply(last) && isSame(last, lastOf(chat.messages));
   const wasCleared = erased.length > 0 && last === undefined;
+  context.isErased = stored.version === 0 && (wasCleared || context.isErased);
   if (update.stored && isAllStored && (showsWholeReply || wasCleared)) chat.clearError();
   options.onLoad?.(stored, { isChanged: merged.isChanged });
 }
@@ -94,6 +95,14 @@ function forgetUnstored<Message extends UIMessage>(
     if (existing.has(id)) return;
     acceptedIds.delete(id);
   }
+}
+
+/** Returns the page's messages without a last reply that is not stored. The tab resumes it if it still runs. */
+function withoutDroppedReply<Message extends UIMessage>({ log, tab }: Context<Message>): Message[] {
+  const { messages } = tab.chat;
+  const last = lastOf(messages);
+  const isDropped = last?.role === "assistant" && !log.allMessages.some(({ id }) => id === last.id);
+  return isDropped ? messages.slice(0, -1) : messages;
 }
 
 /** Sets the page's messages to `messages`, after applying the approvals and tool results that are not stored yet. */

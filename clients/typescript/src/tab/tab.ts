@@ -11,7 +11,7 @@ import type { Chat, CreateChat } from "./chat.js";
 import { Context } from "./context.js";
 import { isShallowEqual } from "./ledger.js";
 import { Loop } from "./loop.js";
-import { without } from "./messages.js";
+import { lostFilesOf, without } from "./messages.js";
 import { type NewMessage, type StoredChatOptions, type TabState, warnIfMissing } from "./options.js";
 import { pause } from "./poll-scheduler.js";
 import { cursorOf, Loaded, numbersOf } from "./protocol.js";
@@ -70,7 +70,15 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     this.chat = createChat(this.chatInit(), () => this.transport.isResumed);
     const { queued, stored } = context.log;
     const hasOlder = cursorOf(stored) !== undefined;
-    this.state = { queued, unsent: [], pending: undefined, hasCaughtUp: false, hasOlder, isReplyRunning: false };
+    this.state = {
+      queued,
+      unsent: [],
+      pending: undefined,
+      hasCaughtUp: false,
+      hasOlder,
+      isErased: false,
+      isReplyRunning: false,
+    };
   }
 
   readonly getState = (): State<Message> => this.state;
@@ -116,11 +124,17 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       const requests = new Requests(this.context);
       const isConnected = this.loop.phase === "connected";
       // Check for `parts`, because `onClick={resend}` passes a click event instead of a message.
-      if (message?.parts) return requests.resend(message, isConnected || isReplyRunning).catch(() => {});
+      if (message?.parts) {
+        const lost = lostFilesOf(message);
+        if (lost.length > 0) return this.reportLostFiles(lost);
+        return requests.resend(message, isConnected || isReplyRunning).catch(() => {});
+      }
       if (failedPost && !isConnected) return requests.repeat(failedPost);
       if (this.state.pending === "tool") this.tools.release();
       this.wake();
     },
+
+    discard: (message: Message): void => this.context.outbox.discard(message),
 
     loadOlder: async (): Promise<void> => {
       const { log } = this.context;
@@ -161,7 +175,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   }
 
   publish(changes: Partial<State<Message>> = {}): void {
-    const { log, outbox, isReplyRunning } = this.context;
+    const { log, outbox, isErased, isReplyRunning } = this.context;
     const before = this.state;
     const queued = log.queued.filter(({ message }) => !log.seen.has(message.id));
     const { unsent } = outbox;
@@ -172,6 +186,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       queued: numbersOf(queued) === numbersOf(before.queued) ? before.queued : queued,
       unsent: isShallowEqual(unsent, before.unsent) ? before.unsent : unsent,
       pending: this.pending,
+      isErased,
       isReplyRunning,
       hasOlder: cursorOf(log.stored) !== undefined,
     };
@@ -235,6 +250,13 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     this.publish({ hasCaughtUp: this.state.hasCaughtUp || lastStep !== "resume" });
     if (error) this.fail(error);
     else if (lastStep !== "outage") this.publish({ failure: undefined });
+  }
+
+  private reportLostFiles(names: string[]): void {
+    const error = new Error(`Attach ${names.join(", ")} again. Large files are not kept through a reload.`);
+    // The SDK's error outlasts the next poll, but would end the status of a running reply.
+    if (this.loop.phase === "idle") this.chat.showError(error);
+    this.fail(error);
   }
 
   private fail(error: Error): void {

@@ -117,7 +117,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
 
   /** Records a request as the tab's newest, and tracks its user message in the outbox until the message is stored. */
   private record({ messages, messageId, body, headers, ...sent }: Sent<Message>): Post {
-    const { log, outbox, ledger, withheld, post: previous } = this.context;
+    const { log, outbox, ledger, post: previous } = this.context;
     const trigger = sent.metadata === FOR_QUEUE && sent.trigger === "regenerate-message" ? FOR_QUEUE : sent.trigger;
     // If the list is empty, record a blank message. The route then rejects the request.
     const message: UIMessage = messages.at(-1) ?? { id: "", role: "system", parts: [] };
@@ -126,8 +126,6 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if (recorded && isSame(recorded.message, message)) {
       outbox.add(message as Message, "page", recorded.isEdit);
     } else if (message.role === "user" && trigger !== FOR_QUEUE && !isRepeated) {
-      // While the route keeps rejecting messages, as after an expired login, the user cannot resend the earlier ones.
-      if (withheld.length === 0) outbox.clearUnsent();
       // Track the user message until it is stored, unless the request only regenerates the reply to a message that the
       // page has shown before. Such a request contains no new text that could be lost.
       const wasShown = log.seen.has(message.id);
@@ -195,6 +193,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       if (chunk.type === "start-step" || chunk.type === "finish") request.hasFinished = chunk.type === "finish";
       if (chunk.type === "finish" && request === this.newest && request.posted) this.context.isBehind = false;
       if (chunk.type !== REQUESTER_CHUNK) stream.enqueue(chunk);
+      else if (request.posted) this.context.log.expectChat();
       else request.requester = (chunk.data as string | null) ?? undefined;
     };
     return chunks.pipeThrough(new TransformStream({ transform }));

@@ -12,6 +12,16 @@ const EXAMPLE = /^```(tsx?)\n(.*?)^```/gms;
 const FRAME = /^```frame\n(.*?)^```/ms;
 const IMPORT = /^import (?:type )?(?:\{([^}]*)\}|(\w+)) from "(.*)";\n/gm;
 const MARKER = "// The page's examples.\n";
+/** In the order in which their frame expects them. */
+const NUXT_FILES = [
+  "utils/fastpaca.ts",
+  "api/chat/index.post.ts",
+  "api/chat/[id].ts",
+  "api/chats/[id].get.ts",
+  "api/chats/index.get.ts",
+  "api/chats/[id]/name.post.ts",
+  "api/chats/[id]/clear.post.ts",
+];
 
 /** One statement for each name, since several examples may import the same. Next.js and Nuxt run only in their own servers. */
 function imports(code) {
@@ -61,6 +71,13 @@ for (const page of ["README.md", "clients/typescript/README.md", ...guides.map((
     existsSync(frame) ? readFileSync(frame, "utf8") : undefined,
   );
 }
+// Nuxt imports the names in `utils` automatically, so the files of its example share one scope, as a page's examples do.
+const routes = NUXT_FILES.map((path) => readFileSync(join(repository, "examples/nuxt/server", path), "utf8"));
+write(
+  "examples/nuxt",
+  routes.map((code) => `\`\`\`ts\n${code}\`\`\`\n`).join(""),
+  readFileSync("manual/examples-nuxt.ts", "utf8"),
+);
 const released = readFileSync(join(repository, "tests/released/manual.txt"), "utf8");
 for (const text of released.split(/^=== /m).slice(1)) {
   write(`released/${text.split("\n", 1)[0]}`, text, FRAME.exec(text)?.[1]);

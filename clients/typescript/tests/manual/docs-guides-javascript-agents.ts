@@ -2,9 +2,10 @@ import assert from "node:assert/strict";
 import { mock } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { handoff, run, setTracingDisabled, tool as agentTool } from "@openai/agents";
+import { handoff, OpenAIResponsesModel, run, setTracingDisabled, tool as agentTool } from "@openai/agents";
 import { removeAllTools } from "@openai/agents-core/extensions";
 import { AIMessage, createMiddleware, tool as langchainTool } from "langchain";
+import OpenAI from "openai";
 import { z } from "zod";
 
 import { BILL, REPLY, requests } from "./providers.js";
