@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -39,33 +40,40 @@ type event struct {
 func newClient(t *testing.T, nodes []string, provider http.Handler, name string) client {
 	server := httptest.NewServer(provider)
 	t.Cleanup(server.Close)
-	return client{t, &backend{cluster: cluster{nodes: nodes}, model: model{url: server.URL, name: "scripted"}}, name}
+	b := &backend{
+		fastpaca: &cluster{nodes: nodes},
+		model:    model{url: server.URL, name: "scripted"},
+		patience: patience{idleSeconds: 30, toolSeconds: 30},
+	}
+	return client{t, b, name}
 }
 
 // do sends a request to the backend, and returns the version in its response.
 func (c client) do(method, action, text string) int {
 	recorder := httptest.NewRecorder()
 	c.routes().ServeHTTP(recorder, httptest.NewRequest(method, "/chats/"+c.name+action+"?text="+url.QueryEscape(text), nil))
-	var result response
-	if err := json.Unmarshal(recorder.Body.Bytes(), &result); err != nil {
+	var body result
+	if err := json.Unmarshal(recorder.Body.Bytes(), &body); err != nil {
 		c.Errorf("%s %s%s: %d %s", method, c.name, action, recorder.Code, recorder.Body)
 	}
-	return result.Version
+	return body.Version
 }
 
-func (c client) read(query string) (events []event) {
-	page, err := c.send("GET", "guest:"+c.name+"/events?limit=1000&format=openai-chat"+query, nil)
-	if err != nil || json.Unmarshal(page.Events, &events) != nil {
+func (c client) events(query string) []event {
+	path := "/guest:" + c.name + "/events?limit=1000&format=openai-chat" + query
+	page, err := request[struct{ Events []event }](c.fastpaca, "GET", path, nil)
+	if err != nil {
 		c.Errorf("%s cannot be read: %v", c.name, err)
 	}
-	return events
+	return page.Events
 }
 
-func (c client) transcript() []event { return c.read("&include_taken_back=false") }
+func (c client) transcript() []event { return c.events("&include_taken_back=false") }
 
 // modelOutputs counts the assistant's messages in a window.
 func (c client) modelOutputs(query string) (count int) {
-	window, err := c.send("GET", "guest:"+c.name+"/window?keep_interrupted=true"+query, nil)
+	path := "/guest:" + c.name + "/window?keep_interrupted=true" + query
+	window, err := request[struct{ Messages []message }](c.fastpaca, "GET", path, nil)
 	if err != nil {
 		c.Errorf("%s has no window: %v", c.name, err)
 	}
@@ -167,9 +175,55 @@ func TestTurns(t *testing.T) {
 		c := newClient(t, nodes.urls, inspecting(t, func([]sent) string { return "Invalid model" }), "rejected")
 		c.do("POST", "", "Hello")
 		c.expect("Hello")
-		if _, err := c.send("POST", "guest:rejected/rewind", object{"to_seq": 0}); err != nil {
+		if _, err := request[result](c.fastpaca, "POST", "/guest:rejected/rewind", object{"to_seq": 0}); err != nil {
 			t.Errorf("the reply is still open: %v", err)
 		}
+	})
+
+	t.Run("a queued message gets its reply after the turn", func(t *testing.T) {
+		var c client
+		var once sync.Once
+		c = newClient(t, nodes.urls, inspecting(t, func([]sent) string {
+			once.Do(func() {
+				queued := object{"event": message{Role: "user", Content: "Bye"}, "if_replying": "queue"}
+				if _, err := request[result](c.fastpaca, "POST", "/guest:queued/events", queued); err != nil {
+					t.Error(err)
+				}
+			})
+			return ""
+		}), "queued")
+		c.do("POST", "", "Hello")
+		c.expect("Hello", "I have read: Hello", "Bye", "I have read: Bye")
+	})
+
+	t.Run("a broken pipe is repeated at the next node", func(t *testing.T) {
+		c := newClient(t, []string{pipeBreakingProxy(t, nodes.urls[0]), nodes.urls[1]}, strict(t), "broken")
+		c.do("POST", "", "One two three four")
+		c.expect("One two three four", "I have read: One two three four")
+	})
+
+	t.Run("the turns of a dead backend are rescued", func(t *testing.T) {
+		// The backend dies by doing nothing after a begin, and nothing after a reply that calls the tool.
+		inText, inTool := newClient(t, nodes.urls, strict(t), "in-text"), newClient(t, nodes.urls, strict(t), "in-tool")
+		inText.abandonedTurn("Hello")
+		if _, err := inTool.answer(inTool.abandonedTurn("Is A-19 in stock?")); err != nil {
+			t.Fatal(err)
+		}
+
+		rescuer := newClient(t, nodes.urls, strict(t), "")
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		var rescuing sync.WaitGroup
+		rescuing.Go(func() { rescuer.rescue(ctx) })
+		for ctx.Err() == nil && len(inText.transcript())+len(inTool.transcript()) < 6 {
+			time.Sleep(100 * time.Millisecond)
+		}
+		stop()
+		rescuing.Wait()
+		rescuer.turns.Wait()
+
+		const lost = "No result. The tool may have run."
+		inText.expect("Hello", "I have read: Hello")
+		inTool.expect("Is A-19 in stock?", "", lost, "I have read: "+lost)
 	})
 
 	t.Run("users intervene and nodes are killed", func(t *testing.T) {
@@ -177,7 +231,7 @@ func TestTurns(t *testing.T) {
 		var running sync.WaitGroup
 		for chat := range chats {
 			c := newClient(t, nodes.urls, strict(t), fmt.Sprint("chat-", chat))
-			c.current.Store(int64(chat))
+			c.fastpaca.current.Store(int64(chat))
 			random := rand.New(rand.NewPCG(*seed, uint64(chat)))
 			running.Go(func() {
 				for turn := chat; turn < *turns; turn += chats {
@@ -191,6 +245,17 @@ func TestTurns(t *testing.T) {
 			t.Logf("replay with -seed %d -turns %d", *seed, *turns)
 		}
 	})
+}
+
+// abandonedTurn begins a turn that nothing runs, and that Fastpaca soon gives to another backend.
+func (c client) abandonedTurn(text string) reply {
+	c.patience = patience{idleSeconds: 5, toolSeconds: 5}
+	create := settings(httptest.NewRequest("POST", "/", nil))
+	first, err := c.begin("/guest:"+c.name, object{"create": create, "event": message{Role: "user", Content: text}})
+	if err != nil {
+		c.Fatal(err)
+	}
+	return first
 }
 
 func (c client) disturbedTurn(turn int, random *rand.Rand, nodes *nodes) {
@@ -247,7 +312,7 @@ func (c client) checkLog() {
 		}
 	}
 	seen := map[string]bool{}
-	for _, event := range c.read("") {
+	for _, event := range c.events("") {
 		// Only the model's texts may repeat.
 		key := fmt.Sprint(event.Message)
 		if seen[key] && (event.Message.Role != "assistant" || len(event.Message.ToolCalls) > 0) {

@@ -15,6 +15,7 @@ export async function renameChat(id: string, title: string): Promise<void> {
 
 export async function eraseChat(id: string): Promise<void> {
   const owned_by = await currentOwner();
-  if (owned_by) await fp.conversation(id, { owned_by }).erase();
+  if (owned_by === undefined) throw new Error("signed_out");
+  await fp.conversation(id, { owned_by }).erase();
   refresh();
 }

@@ -12,9 +12,8 @@ import {
 import type { Branches } from "fastpaca/ai-sdk";
 import { useStoredChat } from "fastpaca/react";
 import { useRouter } from "next/navigation";
-import { type ReactNode, useEffect, useState } from "react";
+import { type ReactNode, useEffect, useMemo, useState } from "react";
 
-import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
 import { useLiveChats } from "@/lib/live-chats";
 import { locate } from "@/lib/locate";
@@ -23,6 +22,9 @@ import { useSearch } from "@/lib/search";
 import { Problems } from "./problems";
 import { Sidebar } from "./sidebar";
 import { Thread } from "./thread";
+
+/** The browser's back button restores a page with the `stored` of its first render. This maps that to the newest load. */
+const newestLoads = new WeakMap<object, Branches<UIMessage>>();
 
 export function Assistant({
   id,
@@ -37,11 +39,11 @@ export function Assistant({
 }): ReactNode {
   const router = useRouter();
   const search = useSearch(useLiveChats(user, rendered));
-  const [loaded] = useState(stored);
+  const [loaded] = useState(newestLoads.get(stored) ?? stored);
   const chat = useStoredChat({
     id,
     user,
-    stored,
+    stored: loaded,
     post: "new",
     sendAutomaticallyWhen: (state) =>
       lastAssistantMessageIsCompleteWithToolCalls(state) || lastAssistantMessageIsCompleteWithApprovalResponses(state),
@@ -50,31 +52,29 @@ export function Assistant({
         void locate().then((output) => chat.addToolOutput({ tool: toolName, toolCallId, output }));
     },
     onLoad(tree, { isChanged }): void {
+      newestLoads.set(stored, tree);
       // After a regenerate that failed, assistant-ui has dropped the earlier replies.
       if (!isChanged && runtime.thread.export().messages.length >= tree.messages.length) return;
       runtime.thread.importExternalState(tree);
-      router.refresh();
     },
   });
 
   // assistant-ui takes the tree of versions only from a chat that begins empty.
   const [hasTree, setHasTree] = useState(false);
   useEffect(() => setHasTree(true), []);
-  const messages = hasTree ? chat.messages : [];
+  // A reply that ends before its first word is not stored, and must not count as a version.
+  const messages = useMemo(
+    () => (hasTree ? chat.messages.filter(({ parts }) => parts.length > 0) : []),
+    [hasTree, chat.messages],
+  );
 
   // A page that loads during a regenerate must count as running, or assistant-ui drops the earlier replies.
   const isRegenerating = !chat.hasCaughtUp && loaded.messages.some(({ parentId }) => parentId === loaded.headId);
   const status = isRegenerating && chat.status === "ready" ? "submitted" : chat.status;
 
-  // Updates the page that the browser's back button returns to.
-  const isStreaming = chat.status === "streaming";
-  useEffect(() => {
-    if (isStreaming) router.refresh();
-  }, [isStreaming, router]);
-
   const runtime = useAISDKRuntime(
-    // assistant-ui would make a message of each error, and count that as a version. A stop that fails is `pending`.
-    { ...chat, messages, status, error: undefined, stop: () => chat.stop().catch(() => {}) },
+    // assistant-ui would make a message of each error, and count that as a version.
+    { ...chat, messages, status, error: undefined },
     {
       messageRepository: loaded,
       adapters: {
@@ -83,20 +83,18 @@ export function Assistant({
           threads: search.chats.map(({ id, title }) => ({ id, title, status: "regular" })),
           onSwitchToNewThread: () => router.push("/"),
           onSwitchToThread: (other) => router.push(`/chat/${other}`),
-          async onDelete(erased) {
-            if (!confirm("Erase this chat for good?")) return;
-            await eraseChat(erased);
-            if (erased === id) router.replace("/");
-          },
         },
       },
     },
   );
 
+  // A stop that fails is `pending`.
+  const stop = (): void => void chat.stop().catch(() => {});
+
   return (
     <AssistantRuntimeProvider runtime={runtime}>
       <Sidebar {...search} />
-      <Thread problems={<Problems chat={chat} />} />
+      <Thread problems={<Problems chat={{ ...chat, messages }} />} onStop={stop} />
     </AssistantRuntimeProvider>
   );
 }

@@ -34,11 +34,31 @@ export function UserMessage(): ReactNode {
   );
 }
 
-export function Attached(): ReactNode {
+function Attached({ children }: { children?: ReactNode }): ReactNode {
   return (
     <Attachment.Root className="attached">
-      <Attachment.Name />
+      <span>
+        <Attachment.Name />
+      </span>
+      {children}
     </Attachment.Root>
+  );
+}
+
+/** The files of a message that is being written or edited. */
+export function DraftFiles(): ReactNode {
+  return (
+    <div className="files">
+      <Composer.Attachments>
+        {({ attachment }) => (
+          <Attached>
+            <Attachment.Remove className="icon" aria-label={`Remove ${attachment.name}`}>
+              <Icon name="close" />
+            </Attachment.Remove>
+          </Attached>
+        )}
+      </Composer.Attachments>
+    </div>
   );
 }
 
@@ -46,6 +66,7 @@ export function EditedMessage(): ReactNode {
   return (
     <Message.Root className="message">
       <Composer.Root className="composer">
+        <DraftFiles />
         <Composer.Input dir="auto" aria-label="Edited message" autoFocus />
         <Composer.Cancel className="secondary">Cancel</Composer.Cancel>
         <Composer.Send className="primary">Save</Composer.Send>

@@ -1,7 +1,8 @@
 import { ThreadListItemPrimitive as Item, ThreadListPrimitive as List } from "@assistant-ui/react";
+import { useParams, useRouter } from "next/navigation";
 import { type FormEvent, type ReactNode, useState } from "react";
 
-import { renameChat } from "@/app/actions";
+import { eraseChat, renameChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
 import type { Search } from "@/lib/search";
 import { TITLE_MAX } from "@/lib/title";
@@ -50,7 +51,18 @@ export function Sidebar({ query, setQuery, chats, notice }: Search): ReactNode {
 }
 
 function Chat({ chat, onOpen }: { chat: Listed; onOpen: () => void }): ReactNode {
+  const router = useRouter();
+  const isOpen = useParams().id === chat.id;
   const [isRenaming, setIsRenaming] = useState(false);
+  const [hasFailed, setHasFailed] = useState(false);
+  function erase(): void {
+    if (!confirm("Erase this chat for good?")) return;
+    setHasFailed(false);
+    eraseChat(chat.id).then(
+      () => isOpen && router.replace("/"),
+      () => setHasFailed(true),
+    );
+  }
   if (isRenaming) return <Rename chat={chat} onEnd={() => setIsRenaming(false)} />;
   return (
     <Item.Root className="chat">
@@ -66,9 +78,10 @@ function Chat({ chat, onOpen }: { chat: Listed; onOpen: () => void }): ReactNode
       <button className="icon" aria-label="Rename" onClick={() => setIsRenaming(true)}>
         <Icon name="edit" />
       </button>
-      <Item.Delete className="icon" aria-label="Erase">
+      <button className="icon" aria-label="Erase" onClick={erase}>
         <Icon name="erase" />
-      </Item.Delete>
+      </button>
+      {hasFailed && <small role="alert">Not erased. Please try again.</small>}
     </Item.Root>
   );
 }

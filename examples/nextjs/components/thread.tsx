@@ -1,10 +1,10 @@
-import { AuiIf, ComposerPrimitive as Composer, ThreadPrimitive } from "@assistant-ui/react";
+import { AuiIf, ComposerPrimitive as Composer, ThreadPrimitive, useAuiState } from "@assistant-ui/react";
 import type { ReactNode } from "react";
 
 import { useFallbackFocus } from "@/lib/focus";
 
 import { Icon } from "./icon";
-import { AssistantMessage, Attached, EditedMessage, UserMessage } from "./messages";
+import { AssistantMessage, DraftFiles, EditedMessage, UserMessage } from "./messages";
 
 const SUGGESTIONS = [
   "Plan a day in Lisbon",
@@ -13,8 +13,13 @@ const SUGGESTIONS = [
   "Count, while I reload the page",
 ];
 
-export function Thread({ problems }: { problems: ReactNode }): ReactNode {
+/**
+ * `onStop` replaces assistant-ui's own cancel. Before the reply's first word, that would move the user's message back
+ * into the field, although the message is stored.
+ */
+export function Thread({ problems, onStop }: { problems: ReactNode; onStop: () => void }): ReactNode {
   const input = useFallbackFocus();
+  const isRunning = useAuiState(({ thread }) => thread.isRunning);
   return (
     <ThreadPrimitive.Viewport className="thread" role="main">
       <AuiIf condition={({ thread }) => thread.isEmpty}>
@@ -41,21 +46,28 @@ export function Thread({ problems }: { problems: ReactNode }): ReactNode {
       <ThreadPrimitive.ViewportFooter className="footer">
         {problems}
         <Composer.Root className="composer">
+          <DraftFiles />
           <Composer.AddAttachment className="icon round" aria-label="Attach">
             <Icon name="add" />
           </Composer.AddAttachment>
-          <Composer.Attachments>{() => <Attached />}</Composer.Attachments>
-          <Composer.Input dir="auto" ref={input} aria-label="Message" placeholder="Ask about a trip" autoFocus />
-          <AuiIf condition={({ thread }) => !thread.isRunning}>
+          <Composer.Input
+            dir="auto"
+            ref={input}
+            aria-label="Message"
+            placeholder="Ask about a trip"
+            autoFocus
+            cancelOnEscape={false}
+            onKeyDown={({ key, nativeEvent }) => key === "Escape" && !nativeEvent.isComposing && isRunning && onStop()}
+          />
+          {isRunning ? (
+            <button className="primary round" aria-label="Stop" type="button" onClick={onStop}>
+              <Icon name="stop" />
+            </button>
+          ) : (
             <Composer.Send className="primary round" aria-label="Send">
               <Icon name="send" />
             </Composer.Send>
-          </AuiIf>
-          <AuiIf condition={({ thread }) => thread.isRunning}>
-            <Composer.Cancel className="primary round" aria-label="Stop">
-              <Icon name="stop" />
-            </Composer.Cancel>
-          </AuiIf>
+          )}
         </Composer.Root>
       </ThreadPrimitive.ViewportFooter>
     </ThreadPrimitive.Viewport>

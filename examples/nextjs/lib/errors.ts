@@ -2,6 +2,7 @@
 
 const WORDS: Record<string, string> = {
   signed_out: "You are signed out. Please reload the page.",
+  erased: "This chat was erased. Please start a new one.",
   moved_on: "This chat has changed in another tab.",
   replying: "Another tab is still getting a reply. Please send your message again when it has ended.",
   over_budget: "This message is too long for the model.",

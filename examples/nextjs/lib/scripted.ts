@@ -1,5 +1,7 @@
 // Stands in for a model if there is no key. It reacts to a few words of the user's message.
 
+import { setTimeout } from "node:timers/promises";
+
 import { simulateReadableStream } from "ai";
 import { MockLanguageModelV4 } from "ai/test";
 
@@ -22,13 +24,23 @@ const AFTER_TOOL: Record<string, string> = {
     "Walk in any direction for ten minutes, take the first street that leads uphill, and stop at the second café.",
 };
 const BEFORE_LOCATE = "That depends on where you are. Your browser knows that better than I do, so I will ask it now.";
+const THINKING_MS = 60_000;
 let plans = 0;
 
 export const scripted = new MockLanguageModelV4({ modelId: "scripted" });
 // As an option, the mock would keep every request.
-scripted.doStream = async ({ prompt }) => ({
-  stream: simulateReadableStream({ chunks: replyTo(prompt), chunkDelayInMs: 30 }),
-});
+scripted.doStream = async ({ prompt, abortSignal }) => {
+  const text = userTexts(prompt).at(-1) ?? "";
+  if (/fail/i.test(text)) throw new Error("The scripted model has failed, as it was asked to.");
+  if (/think/i.test(text)) await setTimeout(THINKING_MS, undefined, { signal: abortSignal });
+  return { stream: simulateReadableStream({ chunks: replyTo(prompt), chunkDelayInMs: 30 }) };
+};
+
+function userTexts(prompt: Call["prompt"]): string[] {
+  return prompt
+    .filter((message) => message.role === "user")
+    .map(({ content }) => content.map((part) => (part.type === "text" ? part.text : "")).join(" "));
+}
 
 function replyTo(prompt: Call["prompt"]): Part[] {
   const last = prompt.at(-1);
@@ -36,9 +48,7 @@ function replyTo(prompt: Call["prompt"]): Part[] {
   if (result?.output.type === "execution-denied") return say("All right, I have booked nothing.");
   if (result) return say(AFTER_TOOL[result.toolName]);
 
-  const asked = prompt
-    .filter((message) => message.role === "user")
-    .map(({ content }) => content.map((part) => (part.type === "text" ? part.text : "")).join(" "));
+  const asked = userTexts(prompt);
   const text = asked.at(-1) ?? "";
   const city = [...asked.join(" ").matchAll(/ in (\p{Lu}\p{L}+)/gu)].at(-1)?.[1] ?? "Lisbon";
   if (/weather/i.test(text)) return call("weather", { city });

@@ -1,5 +1,6 @@
 """What a user does on the page, in Chromium. After each step, a reload must show the same."""
 
+import base64
 import contextlib
 import os
 import re
@@ -11,11 +12,18 @@ from pathlib import Path
 import pytest
 from fastpaca import Fastpaca
 from playwright.sync_api import Error, expect, sync_playwright
+from relay import Relay
 
 expect.set_options(timeout=30_000)
 # A new window compiles 7 MB of scripts, which takes a busy machine longer than anything else here.
 LOAD_MS = 180_000
 PHONE = {"width": 360, "height": 740}
+# Too large for the session storage.
+PHOTO = {
+    "name": "the-view-from-our-hotel-room-in-the-morning.jpg",
+    "mimeType": "image/jpeg",
+    "buffer": os.urandom(140_000),
+}
 
 
 @pytest.fixture(scope="module")
@@ -25,9 +33,16 @@ def server():
 
 
 @pytest.fixture(scope="module")
-def url(server):
+def relay(server):
+    with Relay(server.url) as relay:
+        yield relay
+        relay.shutdown()
+
+
+@pytest.fixture(scope="module")
+def url(server, relay):
     env = {name: value for name, value in os.environ.items() if not name.startswith("ANTHROPIC_")}
-    env |= {"FASTPACA_URL": server.url, "FASTPACA_API_KEY": server.key, "NO_COLOR": "1"}
+    env |= {"FASTPACA_URL": relay.url, "FASTPACA_API_KEY": server.key, "NO_COLOR": "1"}
     command = ["next", "start", "--hostname", "127.0.0.1", "--port", "0"]
     with subprocess.Popen(command, cwd=Path(__file__).parents[1], env=env, stdout=subprocess.PIPE, text=True) as app:
         try:
@@ -100,6 +115,18 @@ def edit(page, text):
     button(page, "Edit").first.click()
     page.get_by_label("Edited message").fill(text)
     button(page, "Save").click()
+
+
+def attach(page, files, name="Attach"):
+    with page.expect_file_chooser() as choosing:
+        button(page, name).click()
+    choosing.value.set_files(files)
+
+
+def erase(page):
+    page.once("dialog", lambda dialog: dialog.accept())
+    page.locator(".chat").hover()
+    button(page, "Erase").click()
 
 
 def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
@@ -351,9 +378,7 @@ def test_requests_that_fail_leave_no_versions_and_the_keyboard_keeps_its_focus(p
 
 
 def test_a_photo_is_uploaded_once_and_each_paragraph_has_its_own_direction(page):
-    with page.expect_file_chooser() as choosing:
-        button(page, "Attach").click()
-    choosing.value.set_files(Path(__file__).parents[1] / "screenshot.png")
+    attach(page, Path(__file__).parents[1] / "screenshot.png")
     send(page, "A day in Cairo\nأريد فندق Hilton قرب النيل")
     keeps(page, "screenshot.png.*Cairo", "Evening")
     left_of = """(text, word) => {
@@ -367,6 +392,115 @@ def test_a_photo_is_uploaded_once_and_each_paragraph_has_its_own_direction(page)
     with page.expect_request(lambda it: it.method == "POST") as posted:
         send(page, "And the weather?")
     assert len(posted.value.post_data) < 1_000
+
+
+@pytest.mark.parametrize("text", ["Count", "Think"])
+def test_a_chat_that_is_erased_during_its_first_reply_empties_and_says_so(page, text):
+    second = open_window(page.context, "/")
+    send(page, text)
+    expect(second.get_by_label("Replying")).to_be_visible()
+    erase(second)
+    shows(page)
+    expect(page.locator(".error")).to_contain_text("This chat was erased")
+    send(page, "A day in Rome")
+    expect(page.locator(".unsent")).to_contain_text("A day in Rome")
+    expect(page.locator(".error")).to_contain_text("This chat was erased")
+    load(page, page.get_by_role("link", name="Start a new chat").click)
+    send(page, "A day in Oslo")
+    shows(page, "Oslo", "Evening")
+
+
+def test_unsent_messages_stay_on_offer_and_a_photo_that_a_reload_has_lost_is_asked_for(page, relay, server):
+    with relay.outage():
+        attach(page, PHOTO)
+        for text in ("A day in Rome", "Never mind"):
+            send(page, text)
+            expect(button(page, "Try again")).to_be_visible()
+    load(page, page.reload)
+    send(page, "A day in Oslo")
+    keeps(page, "Oslo", "Evening")
+    unsent = page.locator(".unsent")
+    expect(unsent).to_contain_text(["A day in Rome", "Never mind"])
+    expect(unsent.first).to_contain_text(f"{PHOTO['name']} was lost")
+
+    button(page, "Discard").last.click()
+    attach(page, PHOTO, "Attach and send")
+    keeps(page, "Oslo", "Evening", "morning.jpg.*Rome", "Evening")
+    expect(unsent).to_have_count(0)
+    *_, stored, _ = server.conversation(page.url.rpartition("/")[2], "ai-sdk").messages()
+    assert stored["parts"][-1]["url"] == f"data:image/jpeg;base64,{base64.b64encode(PHOTO['buffer']).decode()}"
+
+
+def test_an_outage_leaves_the_page_in_place_and_says_what_has_failed(page, relay):
+    send(page, "A day in Rome")
+    shows(page, "Rome", "Evening")
+    with contextlib.ExitStack() as stack:
+        # The outage begins once the message is stored, and before the page learns of that.
+        page.route("**/api/chat", lambda route: respond_after(route, lambda: stack.enter_context(relay.outage())))
+        send(page, "And the weather?")
+        shows(page, "Rome", "Evening", "weather", "good day")
+        page.get_by_label("Message", exact=True).fill("A draft")
+        erase(page)
+        expect(page.locator(".chat")).to_contain_text("Not erased")
+        expect(page.get_by_label("Message", exact=True)).to_have_value("A draft")
+        page.reload()
+        expect(page.get_by_role("main")).to_contain_text("cannot be loaded")
+    with page.expect_response(lambda it: "version=" in it.url):
+        button(page, "Try again").click()
+    shows(page, "Rome", "Evening", "weather", "good day")
+
+
+def respond_after(route, action):
+    response = route.fetch()
+    action()
+    route.fulfill(response=response)
+
+
+@pytest.mark.parametrize("key", [None, "Escape"])
+def test_a_message_that_is_stopped_before_the_first_word_stays_only_in_the_chat(page, key):
+    send(page, "Think")
+    expect(page.get_by_label("Replying")).to_be_visible()
+    field = page.get_by_label("Message", exact=True)
+    field.press(key) if key else button(page, "Stop").click()
+    expect(page.get_by_label("Replying")).to_have_count(0)
+    expect(button(page, "Send")).to_be_visible()
+    expect(page.locator(".user")).to_have_text(["Think"])
+    expect(field).to_have_value("")
+    send(page, "A day in Rome")
+    keeps(page, "Think", "Rome", "Evening")
+
+
+def test_a_message_whose_model_fails_is_kept_once_and_can_be_tried_again(page):
+    send(page, "Fail")
+    with page.expect_response("**/api/chat") as retried:
+        button(page, "Try again").click()
+    assert retried.value.ok
+    expect(page.locator(".error")).to_contain_text("went wrong")
+    shows(page, "Fail")
+    send(page, "A day in Rome")
+    keeps(page, "Fail", "Rome", "Evening")
+
+
+def test_on_a_phone_files_leave_room_to_write_and_can_be_removed(page):
+    page.set_viewport_size(PHONE)
+    attach(page, [PHOTO, {**PHOTO, "name": "map.jpg"}])
+    expect(page.locator(".attached")).to_have_count(2)
+    assert page.get_by_label("Message", exact=True).bounding_box()["width"] > PHONE["width"] / 2
+    button(page, "Remove map.jpg").click()
+    send(page, "A day in Rome")
+    shows(page, "^[^.]*morning.jpgA day in Rome", "Evening")
+    assert page.locator(".thread").evaluate("(it) => it.scrollWidth") == PHONE["width"]
+
+    button(page, "Edit").click()
+    button(page, f"Remove {PHOTO['name']}").click()
+    button(page, "Save").click()
+    keeps(page, "^A day in Rome", "Evening", versions=["2 / 2"])
+
+
+def test_a_title_ends_with_a_whole_character(page):
+    start = "A day in Rome ".ljust(79, "o")
+    send(page, f"{start}👩‍👩‍👧 and more")
+    expect(page.locator(".chat")).to_have_text([start])
 
 
 # The test sees each run of the page's tool, and says when it ends.
