@@ -37,6 +37,14 @@ pub(crate) fn describe(status: u16, body: &[u8]) -> String {
     format!("{status} {}", String::from_utf8_lossy(&body[..body.len().min(200)]))
 }
 
+/// The body of a response with the status 200 or 201.
+fn successful<'a>(request: Arguments<'_>, (status, body): (u16, &'a [u8])) -> Result<&'a [u8]> {
+    match status {
+        200 | 201 => Ok(body),
+        _ => Err(Error::other(format!("{request}: {}", describe(status, body)))),
+    }
+}
+
 pub(crate) struct Connection {
     stream: TcpStream,
     outbox: Vec<u8>,
@@ -72,10 +80,7 @@ impl Connection {
 
     /// Like [`Connection::send`], but a status other than 200 or 201 is an error.
     pub(crate) async fn call(&mut self, line: Arguments<'_>, headers: &str, body: &[u8]) -> Result<&[u8]> {
-        match self.send(line, headers, body).await? {
-            (200 | 201, body) => Ok(body),
-            (status, body) => Err(Error::other(format!("{line}: {}", describe(status, body)))),
-        }
+        successful(line, self.send(line, headers, body).await?)
     }
 
     /// Sends a request with the arguments of [`render`]. Returns the status and the body of the response.
@@ -94,6 +99,28 @@ impl Connection {
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<(u16, &[u8])> {
         self.stream.write_all(request).await?;
         self.receive().await
+    }
+
+    /// Sends the head of a request whose body is an event stream.
+    pub(crate) async fn begin_pipe(&mut self, line: Arguments<'_>) -> Result<()> {
+        let headers = "content-type: text/event-stream\r\ntransfer-encoding: chunked\r\n";
+        render(&mut self.outbox, line, headers, b"")?;
+        self.stream.write_all(&self.outbox).await
+    }
+
+    /// Sends one write to a pipe, with an event for each of `data`, which must not be empty.
+    pub(crate) async fn pipe(&mut self, data: &[impl AsRef<[u8]>]) -> Result<()> {
+        let pieces = data.iter().flat_map(|data| [b"data: ", data.as_ref(), b"\n\n"]);
+        self.outbox.clear();
+        write!(self.outbox, "{:x}\r\n", pieces.clone().map(<[u8]>::len).sum::<usize>())?;
+        pieces.for_each(|piece| self.outbox.extend_from_slice(piece));
+        self.outbox.extend_from_slice(b"\r\n");
+        self.stream.write_all(&self.outbox).await
+    }
+
+    /// Ends the body of a pipe, and returns the response as [`Connection::call`] does.
+    pub(crate) async fn end_pipe(&mut self) -> Result<&[u8]> {
+        successful(format_args!("a pipe"), self.exchange(b"0\r\n\r\n").await?)
     }
 
     async fn receive(&mut self) -> Result<(u16, &[u8])> {

@@ -8,15 +8,26 @@ use std::ffi::OsString;
 use std::fs;
 use std::time::Duration;
 
-/// Runs a closed loop for `length`. `pids` are the processes of the server.
+/// Runs a closed loop for `length`, after a warm-up. `pids` are the processes of the server.
 pub(crate) async fn measure<C>(
     pids: &[u32],
     length: Duration,
     clients: &mut [C],
     operation: impl AsyncFn(&mut C, u64) -> Result<Response, Error>,
 ) -> Result<Measured, Error> {
-    // A warm-up, because caches hold what the previous variant has read.
-    closed_loop(Extent::AtLeast(length / 5), clients, &operation).await?;
+    measure_after(&operation, pids, length, clients, &operation).await
+}
+
+/// Like [`measure`], with another operation for the warm-up.
+pub(crate) async fn measure_after<C>(
+    warm_up: impl AsyncFn(&mut C, u64) -> Result<Response, Error>,
+    pids: &[u32],
+    length: Duration,
+    clients: &mut [C],
+    operation: impl AsyncFn(&mut C, u64) -> Result<Response, Error>,
+) -> Result<Measured, Error> {
+    // Without a warm-up, caches hold what the previous measurement has read.
+    closed_loop(Extent::AtLeast(length / 5), clients, warm_up).await?;
     let server = Cpu::of(pids);
     let own = Cpu::of(&[std::process::id()]);
     let outcome = closed_loop(Extent::AtLeast(length), clients, &operation).await?;

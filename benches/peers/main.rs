@@ -4,7 +4,8 @@
 //! smoke test. Every server responds when the message is on disk. All share one machine, so compare only
 //! ratios within one run.
 //!
-//! `-- turn` measures what applications do: append, read the window, append. `--help` lists its filters.
+//! `-- turn` measures what applications do: a turn with a whole or a streamed reply. `--help` lists its
+//! filters.
 //! `-- replies` measures streaming replies instead; with `--quick` it runs one round in place of three.
 //! `-- capacity` measures only how many replies three nodes carry.
 //! `-- retention` measures what finished replies leave behind.

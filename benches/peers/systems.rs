@@ -20,6 +20,8 @@ pub(crate) enum System {
     },
     /// Three nodes, whose clients go to the leader of each conversation.
     FastpacaAtLeaders,
+    /// Three nodes with a single conversation, which is in one Raft group, as one stream of JetStream is.
+    FastpacaOneGroup,
     Redis,
     Postgres,
     Etcd {
@@ -36,7 +38,7 @@ pub(crate) enum System {
 /// fastest. A stream without replicas syncs each message by itself, so a single node gets 16.
 pub(crate) const JETSTREAM_CLUSTER: System = System::JetStream { nodes: NODES, streams: 1 };
 
-const SYSTEMS: [System; 11] = [
+const SYSTEMS: [System; 12] = [
     System::Floor,
     System::Fastpaca { nodes: 1 },
     System::Redis,
@@ -46,6 +48,7 @@ const SYSTEMS: [System; 11] = [
     System::Fastpaca { nodes: NODES },
     System::FastpacaAtLeaders,
     System::Etcd { nodes: NODES },
+    System::FastpacaOneGroup,
     JETSTREAM_CLUSTER,
     // As many Raft groups as Fastpaca has.
     System::JetStream { nodes: NODES, streams: GROUPS as u64 },
@@ -61,7 +64,10 @@ impl System {
     /// service.
     fn needs(self) -> Option<(&'static str, &'static str)> {
         match self {
-            System::Floor | System::Fastpaca { .. } | System::FastpacaAtLeaders => None,
+            System::Floor
+            | System::Fastpaca { .. }
+            | System::FastpacaAtLeaders
+            | System::FastpacaOneGroup => None,
             System::Redis => Some(("redis-server", "RUNLEVEL=1 apt-get install redis-server")),
             System::Postgres => Some(("/usr/lib/postgresql", "make tools")),
             System::Etcd { .. } => Some(("etcd", "RUNLEVEL=1 apt-get install etcd-server")),
@@ -80,6 +86,7 @@ impl System {
             System::Floor => "floor".into(),
             System::Fastpaca { nodes } => format!("fastpaca, nodes: {nodes}"),
             System::FastpacaAtLeaders => format!("fastpaca, nodes: {NODES}, at the leaders"),
+            System::FastpacaOneGroup => format!("fastpaca, nodes: {NODES}, one conversation"),
             System::Redis => "Redis Streams".into(),
             System::Postgres => "Postgres".into(),
             System::Etcd { nodes } => format!("etcd, nodes: {nodes}"),
@@ -148,6 +155,7 @@ fn report(medians: &[(System, Measured)], conversations: u64) {
         ("append rate, tokens counted, × Redis", one, System::Redis, 0.55),
         ("append rate of 3 nodes, × JetStream", three, JETSTREAM_CLUSTER, 1.1),
         ("the same at the leaders", System::FastpacaAtLeaders, JETSTREAM_CLUSTER, 1.1),
+        ("the same with one Raft group on both sides", System::FastpacaOneGroup, JETSTREAM_CLUSTER, 1.1),
     ] {
         if let (Some(ours), Some(theirs)) = (rate(ours), rate(theirs)) {
             report.at_least(what, ours / theirs, least);
@@ -159,7 +167,7 @@ fn report(medians: &[(System, Measured)], conversations: u64) {
 /// Starts a system, measures its appends, and ends it.
 fn appended(common: &Common, system: System) -> Result<Measured, Error> {
     let dir = common.temp_dir()?;
-    let count = common.conversations();
+    let count = if system == System::FastpacaOneGroup { 1 } else { common.conversations() };
     let load = |at: &Endpoints| at.load(APPEND_UNCOUNTED, 0..count, CONNECTIONS).timed(common.longest());
     let fastpaca = |at: Endpoints| at.create(0..count, CONNECTIONS).and_then(|()| load(&at).measure());
     let other = |protocol: Protocol, at: Endpoints| {
@@ -169,7 +177,7 @@ fn appended(common: &Common, system: System) -> Result<Measured, Error> {
     match system {
         System::Floor => load(&Reference::floor(dir.path())?.at).measure(),
         System::Fastpaca { nodes: 1 } => fastpaca(Single::start(dir, |node| node)?.at()),
-        System::Fastpaca { .. } => fastpaca(Cluster::start(dir)?.at()),
+        System::Fastpaca { .. } | System::FastpacaOneGroup => fastpaca(Cluster::start(dir)?.at()),
         System::FastpacaAtLeaders => {
             let cluster = Cluster::start(dir)?;
             cluster.at().create(0..count, CONNECTIONS)?;

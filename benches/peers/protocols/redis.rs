@@ -33,6 +33,14 @@ impl Client {
         Ok(())
     }
 
+    /// Adds an entry for each chunk to a stream, in one write, and waits until all are stored.
+    pub(crate) async fn add_chunks(&mut self, key: &str, chunks: &[impl AsRef<[u8]>]) -> Result<(), Error> {
+        for chunk in chunks {
+            self.queue(&[b"XADD", key.as_bytes(), b"*", b"c", chunk.as_ref()])?;
+        }
+        self.exchange(|_| ()).await.map(drop)
+    }
+
     /// Sends the queued commands in one write. Passes each string of the responses to `visit`, however they
     /// are nested, and returns the size of the responses in bytes.
     pub(crate) async fn exchange(&mut self, mut visit: impl FnMut(&[u8])) -> Result<usize, Error> {

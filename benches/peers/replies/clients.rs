@@ -7,7 +7,6 @@ use crate::Error;
 use crate::http::{Connection, connect};
 use crate::protocols::{jetstream, redis};
 use serde_json::{Value, json};
-use std::io::Write;
 use std::net::SocketAddr;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -40,7 +39,7 @@ pub(super) enum Protocol {
 
 pub(super) enum Writer {
     Requests(Reply),
-    Pipe(TcpStream),
+    Pipe(Connection),
     Redis { client: redis::Client, key: String },
     JetStream { client: jetstream::Client, subject: String },
 }
@@ -50,14 +49,9 @@ impl Writer {
         Ok(match protocol {
             Protocol::Requests => Writer::Requests(Reply::begin(address, name).await?),
             Protocol::Pipe => {
-                let Reply { path, writer, .. } = Reply::begin(address, name).await?;
-                let mut stream = connect(address).await?;
-                let head = format!(
-                    "POST {path}/chunks?writer={writer} HTTP/1.1\r\nhost: bench\r\n\
-                     content-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
-                );
-                stream.write_all(head.as_bytes()).await?;
-                Writer::Pipe(stream)
+                let Reply { mut connection, path, writer, .. } = Reply::begin(address, name).await?;
+                connection.begin_pipe(format_args!("POST {path}/chunks?writer={writer}")).await?;
+                Writer::Pipe(connection)
             }
             Protocol::Redis => {
                 Writer::Redis { client: redis::Client::open(address).await?, key: name.to_owned() }
@@ -73,21 +67,8 @@ impl Writer {
     pub(super) async fn send(&mut self, chunks: &[Chunk]) -> Result<(), Error> {
         match self {
             Writer::Requests(reply) => reply.write(chunks).await,
-            Writer::Pipe(stream) => {
-                let mut request = Vec::with_capacity(chunks.len() * 2 * CHUNK_BYTES);
-                write!(request, "{:x}\r\n", chunks.len() * (CHUNK_BYTES + 8))?;
-                for piece in chunks.iter().flat_map(|chunk| [b"data: ", &chunk[..], b"\n\n"]) {
-                    request.extend_from_slice(piece);
-                }
-                request.extend_from_slice(b"\r\n");
-                Ok(stream.write_all(&request).await?)
-            }
-            Writer::Redis { client, key } => {
-                for chunk in chunks {
-                    client.queue(&[b"XADD", key.as_bytes(), b"*", b"c", chunk])?;
-                }
-                client.exchange(|_| ()).await.map(drop)
-            }
+            Writer::Pipe(connection) => Ok(connection.pipe(chunks).await?),
+            Writer::Redis { client, key } => client.add_chunks(key, chunks).await,
             Writer::JetStream { client, subject } => client.publish(subject, chunks).await,
         }
     }
@@ -95,10 +76,7 @@ impl Writer {
     pub(super) async fn end(self) -> Result<(), Error> {
         match self {
             Writer::Requests(reply) => reply.end(Value::Null).await,
-            Writer::Pipe(mut stream) => {
-                stream.write_all(b"0\r\n\r\n").await?;
-                expect_ok(&mut BufReader::new(stream)).await
-            }
+            Writer::Pipe(mut connection) => Ok(connection.end_pipe().await.map(drop)?),
             Writer::Redis { .. } | Writer::JetStream { .. } => Ok(()),
         }
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// 50 chunks a second.
-const CHUNK_EVERY: Duration = Duration::from_millis(20);
+pub(crate) const CHUNK_EVERY: Duration = Duration::from_millis(20);
 /// Not measured: the servers adapt their batches.
 const WARM_UP: Duration = Duration::from_millis(1_500);
 /// Longest wait for the last chunks.

@@ -9,6 +9,7 @@ mod clients;
 mod load;
 
 use self::clients::{CHUNK_BYTES, Protocol};
+pub(crate) use self::load::CHUNK_EVERY;
 use self::load::{Load, Measured};
 use crate::arguments::Common;
 use crate::driver::block_on;

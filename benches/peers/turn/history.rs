@@ -17,6 +17,23 @@ pub(crate) enum History {
     Agent,
 }
 
+/// What is appended before the model is called, and the model's reply. An agent calls the model after each
+/// tool result too, so most of its turns are a result and the next call.
+pub(super) struct Turn {
+    pub(super) conversation: u64,
+    pub(super) input: String,
+    pub(super) reply: Reply,
+}
+
+pub(super) enum Reply {
+    Text(&'static str),
+    /// The `arguments` are escaped for a JSON string.
+    Call {
+        id: String,
+        arguments: String,
+    },
+}
+
 impl History {
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -33,10 +50,14 @@ impl History {
         }
     }
 
-    /// What is appended before the model is called, and the model's reply. An agent calls the model after
-    /// each tool result too, so most of its turns are a result and the next call.
-    pub(super) fn turn(self, conversation: usize, turn: u64) -> [String; 2] {
-        let mut random = Random::new(((conversation as u64) << 32) | turn);
+    /// The number of messages that have about this size together.
+    pub(super) fn messages_in(self, bytes: usize) -> usize {
+        let sample: Vec<String> = (0..=ROUNDS).flat_map(|turn| self.turn(0, turn).messages()).collect();
+        bytes * sample.len() / sample.concat().len()
+    }
+
+    pub(super) fn turn(self, conversation: u64, turn: u64) -> Turn {
+        let mut random = Random::new((conversation << 32) | turn);
         let mut text = |bytes: usize| {
             let start = random.below((CORPUS.len() - bytes) as u64) as usize;
             &CORPUS[start..start + bytes]
@@ -51,11 +72,36 @@ impl History {
                 text(150)
             ),
         };
-        if round == rounds {
-            return [input, format!(r#"{{"role":"assistant","content":"{}"}}"#, text(900))];
+        let reply = if round == rounds {
+            Reply::Text(text(900))
+        } else {
+            let arguments = format!(r#"{{\"query\":\"{}\"}}"#, text(40));
+            Reply::Call { id: format!("call_{turn:08}"), arguments }
+        };
+        Turn { conversation, input, reply }
+    }
+}
+
+impl Turn {
+    pub(super) fn messages(self) -> [String; 2] {
+        [self.input, self.reply.message()]
+    }
+}
+
+impl Reply {
+    pub(super) fn message(&self) -> String {
+        format!("{{{}}}", self.fields())
+    }
+
+    /// The message without its braces, so that more fields can follow.
+    pub(super) fn fields(&self) -> String {
+        match self {
+            Reply::Text(text) => format!(r#""role":"assistant","content":"{text}""#),
+            Reply::Call { id, arguments } => {
+                let function = format!(r#"{{"name":"search","arguments":"{arguments}"}}"#);
+                let call = format!(r#"{{"id":"{id}","type":"function","function":{function}}}"#);
+                format!(r#""role":"assistant","content":null,"tool_calls":[{call}]"#)
+            }
         }
-        let function = format!(r#"{{"name":"search","arguments":"{{\"query\":\"{}\"}}"}}"#, text(40));
-        let call = format!(r#"{{"id":"call_{turn:08}","type":"function","function":{function}}}"#);
-        [input, format!(r#"{{"role":"assistant","content":null,"tool_calls":[{call}]}}"#)]
     }
 }

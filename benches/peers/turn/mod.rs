@@ -1,31 +1,36 @@
-//! The turn, compared with Redis and Postgres: append the user's message, read the window once, append the
-//! reply.
+//! The turn, compared with Redis and Postgres: store the user's message, read the request for the model, and
+//! store the reply, whole or streamed.
 //!
-//! Each client has its own conversation, which is beyond its budget, so every turn moves both ends of the
-//! window. Fastpaca counts tokens and selects the messages. The others are only asked for the newest ones, as
-//! many as Fastpaca's first window had.
+//! Each client has its own conversation, which is beyond its budget. Fastpaca counts tokens, selects the
+//! messages with the policy `auto`, and assembles a streamed reply. The peers do none of that. They are only
+//! asked for the newest messages: as many bytes as Fastpaca's windows had on average just before.
+//!
+//! All systems sync each message and each chunk. They get a chunk as soon as it is due, and choose themselves
+//! how many share a sync. Nobody follows a reply. The peers are single servers, even beside a cluster.
 
-mod clients;
 mod history;
 mod load;
+mod model;
+mod ours;
+mod peers;
 
 use self::history::History;
-use self::load::Load;
+use self::load::{Load, fill};
 use crate::arguments::Common;
 use crate::driver::block_on;
-use crate::load::{Endpoints, Id};
+use crate::load::Id;
 use crate::nodes::{Cluster, Single, group_of_number};
 use crate::report::{Report, grouped};
 use crate::run::{Measured, median_by};
 use crate::servers::Servers;
 use crate::systems::{System, start_postgres};
 use crate::{Error, machine};
-use clap::ValueEnum;
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use support::process::Node;
 
-/// Budgets, each with the most CPU that a turn of a single client should take, × Redis.
+/// Contexts, each with the most CPU that a single client's whole turn should take on one node, × Redis.
 const GOALS: [(u64, f64); 3] = [(8_000, 2.0), (128_000, 1.3), (1_000_000, 0.6)];
 /// Maximum number of tokens in the windows of all clients. More would take minutes to fill, so fewer clients
 /// run.
@@ -34,99 +39,97 @@ const TOKENS_MAX: u64 = 64 * 128_000;
 #[derive(clap::Args)]
 #[command(next_help_heading = "Of the scenario `turn`")]
 pub(crate) struct Filters {
-    /// Budgets of the windows
-    #[arg(long, value_delimiter = ',', default_values_t = GOALS.map(|(tokens, _)| tokens))]
+    /// How to take the turns, each for a tenth of --seconds in a round, and at least once for each client
+    #[arg(long, value_delimiter = ',', default_value = "whole,piped,paced")]
+    ways: Vec<Way>,
+    /// Sizes of the model's context
+    #[arg(long, value_delimiter = ',', default_value = "8000,128000")]
     tokens: Vec<u64>,
-    #[arg(long, value_delimiter = ',', default_value = "chat,agent")]
+    #[arg(long, value_delimiter = ',', default_value = "chat")]
     history: Vec<History>,
     /// Numbers of clients; windows above 128,000 tokens get fewer than 64
     #[arg(long, value_delimiter = ',', default_value = "1,64")]
     clients: Vec<u64>,
-    /// What to measure, each for a tenth of --seconds in a round [default: all]
-    #[arg(long, value_delimiter = ',')]
-    variants: Vec<Variant>,
-    /// Sizes of Fastpaca's cluster; the clients are spread over its nodes, whatever these host
-    #[arg(long, value_delimiter = ',', default_value = "1")]
+    /// Sizes of Fastpaca's cluster; each client goes to the leader of its conversation, as the packages do
+    #[arg(long, value_delimiter = ',', default_value = "1,3")]
     nodes: Vec<usize>,
-    /// Connect each client to the leader of its conversation instead, as the packages do
+    /// Spread the clients over the nodes instead, as a load balancer does
     #[arg(long)]
-    at_leaders: bool,
+    at_any_node: bool,
+    /// Measure only Fastpaca
+    #[arg(long)]
+    no_peers: bool,
     /// The size of Fastpaca's caches of messages and of windows, such as 1MiB [default: that of the server]
     #[arg(long)]
     caches: Option<String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Variant {
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+enum Way {
+    /// Append, read the request for a model, and append the reply, as the packages do
+    Whole,
+    /// Like whole, with a request for another provider than the one whose messages were appended
+    Translated,
+    /// Like whole, through a proxy, so that the request is compressed
+    Distant,
+    /// Begin a reply, and pipe all its chunks at once
+    Piped,
+    /// Like piped, at a model's pace of 50 chunks a second
+    Paced,
+}
+
+impl Way {
+    fn name(self) -> &'static str {
+        match self {
+            Way::Whole => "whole",
+            Way::Translated => "translated",
+            Way::Distant => "distant",
+            Way::Piped => "piped",
+            Way::Paced => "paced",
+        }
+    }
+
+    fn is_streamed(self) -> bool {
+        matches!(self, Way::Piped | Way::Paced)
+    }
+
+    /// The way of Redis that this one is compared with. Redis neither translates nor compresses.
+    fn of_redis(self) -> Way {
+        if self.is_streamed() { self } else { Way::Whole }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Store {
     Redis,
     Postgres,
-    /// The stored messages
-    Plain,
-    /// The same with `Accept-Encoding: gzip`, as most HTTP clients send it
-    Gzip,
-    /// A request for the provider whose messages were appended
-    SameFormat,
-    /// A request for another provider
-    Translated,
-    /// The same with the policy `auto`, on a server of its own
-    Auto,
-    /// Like gzip, through a proxy, so that the response is compressed
-    Distant,
+    Fastpaca,
 }
 
-impl Variant {
-    fn label(self) -> &'static str {
-        match self {
-            Variant::Redis => "Redis",
-            Variant::Postgres => "Postgres",
-            Variant::Plain => "plain window",
-            Variant::Gzip => "gzip accepted",
-            Variant::SameFormat => "format=openai-chat",
-            Variant::Translated => "format=anthropic",
-            Variant::Auto => "format=anthropic, auto",
-            Variant::Distant => "gzip to a distant host",
-        }
-    }
-
-    fn is_available(self) -> bool {
-        match self {
-            Variant::Redis => System::Redis.is_available(),
-            Variant::Postgres => System::Postgres.is_available(),
-            _ => true,
-        }
-    }
-
-    fn has_goal(self) -> bool {
-        !matches!(self, Variant::Redis | Variant::Postgres | Variant::Distant)
-    }
-}
-
-/// Servers that end when this is dropped.
-type Running = Box<dyn Any>;
+/// The measurements of each round.
+type Rounds = BTreeMap<(Way, Store), Vec<Measured>>;
 
 /// One table of the report.
 #[derive(Clone, Copy)]
 struct Case<'a> {
-    nodes: usize,
+    common: &'a Common,
     filters: &'a Filters,
-    tokens: u64,
     history: History,
-    clients: usize,
+    tokens: u64,
+    clients: u64,
+    nodes: usize,
 }
 
 pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
     machine::introduce(common)?;
-    let wanted = |variant: &Variant| filters.variants.is_empty() || filters.variants.contains(variant);
-    let all = Variant::value_variants().iter().copied();
-    let variants: Vec<Variant> = all.filter(|variant| wanted(variant) && variant.is_available()).collect();
     let mut report = Report::default();
     for &history in &filters.history {
         for &tokens in &filters.tokens {
             for &clients in &filters.clients {
-                let clients = clients.min(TOKENS_MAX / tokens.max(1)).max(1) as usize;
+                let clients = clients.min(TOKENS_MAX / tokens.max(1)).max(1);
                 for &nodes in &filters.nodes {
-                    let case = Case { nodes, filters, tokens, history, clients };
-                    case.report(&mut report, &block_on(case.measure(common, &variants))?);
+                    let case = Case { common, filters, history, tokens, clients, nodes };
+                    case.report(&mut report, &block_on(case.measure())?);
                 }
             }
         }
@@ -136,109 +139,98 @@ pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
 }
 
 impl Case<'_> {
-    /// Starts Fastpaca, which runs until the last value is dropped. The second has the leader of each group,
-    /// if clients go there.
-    fn start(self, common: &Common) -> Result<(Endpoints, Vec<usize>, Running), Error> {
+    async fn fastpaca(self) -> Result<Load<ours::Fastpaca>, Error> {
         let sized = |node: Node| match &self.filters.caches {
             Some(size) => node
                 .with_env("FASTPACA_MESSAGE_CACHE_BYTES", size)
                 .with_env("FASTPACA_WINDOW_CACHE_BYTES", size),
             None => node,
         };
-        if self.nodes == 1 {
-            let single = Single::start(common.temp_dir()?, sized)?;
-            return Ok((single.at(), Vec::new(), Box::new(single)));
-        }
-        let cluster = Cluster::start_of(self.nodes, common.temp_dir()?, sized)?;
-        let leaders = if self.filters.at_leaders { cluster.leaders()? } else { Vec::new() };
-        Ok((cluster.at(), leaders, Box::new(cluster)))
+        let dir = self.common.temp_dir()?;
+        let (at, leaders, server): (_, _, Box<dyn Any>) = if self.nodes == 1 {
+            let single = Single::start(dir, sized)?;
+            (single.at(), Vec::new(), Box::new(single))
+        } else {
+            let cluster = Cluster::start_of(self.nodes, dir, sized)?;
+            let leaders = if self.filters.at_any_node { Vec::new() } else { cluster.leaders()? };
+            (cluster.at(), leaders, Box::new(cluster))
+        };
+        let open = async |id: Id| {
+            let node = leaders.get(group_of_number(id.0)).copied().unwrap_or(id.0 as usize % self.nodes);
+            ours::Fastpaca::open(at.addresses[node], id, self.tokens).await
+        };
+        let clients = fill(self, open).await?;
+        Ok(Load { history: self.history, clients, pids: at.pids, _server: server })
     }
 
-    /// Starts and fills the servers, and returns the round with the median CPU of each variant.
-    async fn measure(self, common: &Common, variants: &[Variant]) -> Result<Vec<(Variant, Measured)>, Error> {
-        let Case { tokens, history, clients, .. } = self;
-        let dir = common.temp_dir()?;
-        let turns = history.turns_beyond(tokens);
+    async fn redis(self) -> Result<Load<peers::Redis>, Error> {
+        let dir = self.common.temp_dir()?;
+        let server = Servers::redis(dir.path())?;
+        let clients = fill(self, async |id| peers::Redis::open(server.addresses[0], id).await).await?;
+        Ok(Load { history: self.history, clients, pids: server.at().pids, _server: Box::new((server, dir)) })
+    }
 
-        let start = async |strategy| {
-            let (at, leaders, servers) = self.start(common)?;
-            let address = |number: u64| {
-                at.addresses[*leaders.get(group_of_number(number)).unwrap_or(&(number as usize % self.nodes))]
-            };
-            let open =
-                async |number| clients::Fastpaca::open(address(number), Id(number), tokens, strategy).await;
-            let load = Load { pids: at.pids.clone(), ..Load::fill(history, clients, turns, open).await? };
-            Ok::<_, Error>((load, servers))
-        };
-        let (mut ours, _servers) = start("last_n").await?;
-        let mut auto = if variants.contains(&Variant::Auto) { Some(start("auto").await?) } else { None };
-        let window = ours.clients[0].0.messages_in_window().await?;
-        if window as u64 >= 2 * turns {
-            return Err("the conversations do not fill their windows".into());
-        }
-        let mut redis = None;
-        if variants.contains(&Variant::Redis) {
-            let server = Servers::redis(dir.path())?;
-            let open = async |number| clients::Redis::open(server.addresses[0], Id(number), window).await;
-            redis = Some((
-                Load { pids: server.at().pids, ..Load::fill(history, clients, turns, open).await? },
-                server,
-            ));
-        }
-        let mut postgres = None;
-        if variants.contains(&Variant::Postgres) {
-            let server = start_postgres()?;
-            let open = async |number| clients::Postgres::open(&server.url(), Id(number), window).await;
-            let load = Load::fill(history, clients, turns, open).await?;
-            server.sql("VACUUM ANALYZE messages");
-            let pids = server
-                .sql("SELECT pid FROM pg_stat_activity")
-                .lines()
-                .map(str::parse)
-                .collect::<Result<_, _>>()?;
-            postgres = Some((Load { pids, ..load }, server));
-        }
-        eprintln!("\nwindows of {window} messages; Fastpaca is process {:?}", ours.pids);
+    async fn postgres(self) -> Result<Load<peers::Postgres>, Error> {
+        let server = start_postgres()?;
+        let clients = fill(self, async |id| peers::Postgres::open(&server.url(), id).await).await?;
+        server.sql("VACUUM ANALYZE messages");
+        let pids = server.sql("SELECT pid FROM pg_stat_activity");
+        let pids = pids.lines().map(str::parse).collect::<Result<_, _>>()?;
+        Ok(Load { history: self.history, clients, pids, _server: Box::new(server) })
+    }
+
+    /// Starts and fills the servers, and lets them take turns.
+    async fn measure(self) -> Result<Rounds, Error> {
+        let Case { common, filters, .. } = self;
+        let has = |peer: System| !filters.no_peers && peer.is_available();
+        let mut ours = self.fastpaca().await?;
+        let mut redis = if has(System::Redis) { Some(self.redis().await?) } else { None };
+        let needs_postgres = filters.ways.contains(&Way::Whole) && has(System::Postgres);
+        let mut postgres = if needs_postgres { Some(self.postgres().await?) } else { None };
+        eprintln!("\nFastpaca is process {:?}", ours.pids);
 
         let length = Duration::from_secs_f64(common.size(common.seconds / 10.0, 0.1));
-        let mut runs = vec![Vec::new(); variants.len()];
+        let mut rounds = Rounds::new();
         for _ in 0..common.rounds() {
-            for (&variant, runs) in variants.iter().zip(&mut runs) {
-                runs.push(match (variant, &mut redis, &mut postgres, &mut auto) {
-                    (Variant::Redis, Some((load, _)), ..) => load.measure(variant, length).await?,
-                    (Variant::Postgres, _, Some((load, _)), _) => load.measure(variant, length).await?,
-                    (Variant::Auto, .., Some((load, ..))) => load.measure(variant, length).await?,
-                    _ => ours.measure(variant, length).await?,
-                });
+            for &way in &filters.ways {
+                let mut record = |store, measured| rounds.entry((way, store)).or_default().push(measured);
+                let measured = ours.measure(way, 0, length).await?;
+                let newest = self.history.messages_in(measured.outcome.response_bytes);
+                record(Store::Fastpaca, measured);
+                if let Some(redis) = redis.as_mut().filter(|_| way == way.of_redis()) {
+                    record(Store::Redis, redis.measure(way, newest, length).await?);
+                }
+                if let Some(postgres) = postgres.as_mut().filter(|_| way == Way::Whole) {
+                    record(Store::Postgres, postgres.measure(way, newest, length).await?);
+                }
             }
         }
-        Ok(variants
-            .iter()
-            .copied()
-            .zip(runs.into_iter().map(|runs| median_by(runs, Measured::cpu_us)))
-            .collect())
+        Ok(rounds)
     }
 
-    fn report(self, report: &mut Report, measured: &[(Variant, Measured)]) {
+    /// Prints the round with the median CPU of each row, and the median of the rounds' ratios to Redis.
+    fn report(self, report: &mut Report, rounds: &Rounds) {
         let name = format!("{}, {} tokens", self.history.name(), grouped(self.tokens as f64));
         report.title(&format!("Turns: {name}, clients: {}, nodes: {}", self.clients, self.nodes));
-        for (variant, one) in measured {
-            let kilobytes = grouped(one.outcome.response_bytes as f64 / 1e3);
-            report.row(&format!("{}, {kilobytes} kB", variant.label()), one, 1, &measured[0].1);
+        let mut first = None;
+        for ((way, store), runs) in rounds {
+            let median = median_by(runs.iter().collect(), |run| run.cpu_us());
+            let kilobytes = grouped(median.outcome.response_bytes as f64 / 1e3);
+            let label = format!("{}, {store:?}, {kilobytes} kB", way.name());
+            report.row(&label, median, 1, first.get_or_insert(median));
         }
-        let cpu = |of| measured.iter().find(|(variant, _)| *variant == of).map(|(_, one)| one.cpu_us());
-        if let Some((auto, last_n)) = cpu(Variant::Auto).zip(cpu(Variant::Translated)) {
-            report.at_most(&format!("CPU of auto × last_n: {name}"), auto / last_n, 1.1);
-        }
-        let [(Variant::Redis, redis), others @ ..] = measured else { return };
         let goal =
             GOALS.iter().find(|(tokens, _)| *tokens == self.tokens && self.clients == 1 && self.nodes == 1);
-        for (variant, one) in others {
-            let what = format!("CPU × Redis: {name}, {}", variant.label());
-            let ratio = one.cpu_us() / redis.cpu_us();
-            match goal.filter(|_| variant.has_goal()) {
-                Some((_, most)) => report.at_most(&what, ratio, *most),
-                None => report.value(&what, format!("{ratio:.2}")),
+        for (&(way, store), runs) in rounds.iter().filter(|((_, store), _)| *store != Store::Redis) {
+            let Some(redis) = rounds.get(&(way.of_redis(), Store::Redis)) else { continue };
+            let mut ratios: Vec<f64> =
+                runs.iter().zip(redis).map(|(run, redis)| run.cpu_us() / redis.cpu_us()).collect();
+            ratios.sort_by(f64::total_cmp);
+            let [least, median, most] = [0, ratios.len() / 2, ratios.len() - 1].map(|at| ratios[at]);
+            let what = format!("CPU × Redis: {}, {store:?}", way.name());
+            report.value(&what, format!("{median:.2} ({least:.2} to {most:.2})"));
+            if let (Some((_, goal)), Way::Whole, Store::Fastpaca) = (goal, way, store) {
+                report.at_most(&format!("the same, {name}"), median, *goal);
             }
         }
     }
