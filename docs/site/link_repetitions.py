@@ -16,10 +16,11 @@ from dataclasses import dataclass
 
 # A code block, or else the lines up to an empty one.
 BLOCK = re.compile(r"^```(?s:.*?)^```\n|(?:.+\n)+", re.MULTILINE)
-OPTION = re.compile(r"^- (?P<term>`.*?`\)?): (?P<description>.+)\n", re.MULTILINE)
+OPTION = re.compile(r"^- (?P<term>`.*?`\)?|Shared keys): (?P<description>.+)\n", re.MULTILINE)
 OPTIONS = re.compile(f"(?:{OPTION.pattern})+", re.MULTILINE)
 MEMBER = re.compile(r"^(?P<description>(?:// .*\n)+)(?P<declaration>(?:readonly )?(?P<name>\w+))", re.MULTILINE)
-LINK = re.compile(r"(see|Works like|Also exports) \[[^]]+\]\(#[^)]+\)\.")
+# A description that only leads to others.
+LINK = re.compile(r"(see |Works like |Also exports )?(\[[^]]+\]\(#[^)]+\)(, )?)+\.")
 
 
 @dataclass

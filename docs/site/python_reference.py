@@ -17,6 +17,12 @@ import griffe
 
 SOURCE = Path(__file__).resolve().parents[2] / "clients/python"
 ADAPTERS = ["langchain", "langgraph", "openai_agents", "pydantic_ai"]
+# The adapters' methods that only their frameworks call. The reference leaves them out.
+FRAMEWORK_METHODS = {
+    "FastpacaMiddleware": {"after_agent", "before_agent", "wrap_model_call"},
+    "FastpacaSaver": {"get_delta_channel_history", "get_next_version", "get_transcript", "put", "put_writes"},
+    "FastpacaHistory": {"after_run", "for_agent", "for_run", "get_ordering", "get_serialization_name"},
+}
 Kind = griffe.ParameterKind
 STARS = {Kind.var_positional: "*", Kind.var_keyword: "**"}
 LINE_MAX = 85
@@ -67,8 +73,9 @@ def key_entries(typed_dict: griffe.Class, overrides: dict[str, str], *, has_own_
             yield entry(f"`{name}` (`{key.annotation}`)", description)
         else:
             undescribed.add(key.path)
-    for heading, names in linked.items():
-        yield f"- {', '.join(names)}: see [{heading}](#{heading.lower().replace('.', '')})."
+    links = [f"[{', '.join(names)}](#{heading.lower().replace('.', '')})" for heading, names in linked.items()]
+    if links:
+        yield f"- Shared keys: {', '.join(links)}."
 
 
 def typed_dict_section(typed_dict: griffe.Class) -> str:
@@ -153,6 +160,11 @@ def section(heading: str, code: str, *documented: griffe.Object) -> str:
     return "\n\n".join(filter(None, blocks))
 
 
+def is_plain_twin(member: griffe.Object | None, name: str) -> bool:
+    """Whether the member is the asynchronous version of the method `name`, and has nothing else to say."""
+    return bool(member and member.docstring and member.docstring.value == f"The asynchronous version of `{name}`.")
+
+
 def class_sections(item: griffe.Class, twin: griffe.Class | None, *, is_adapter: bool) -> Iterator[str]:
     """A blocking class takes most of its methods from its asynchronous `twin`."""
     found = members(item)
@@ -167,12 +179,16 @@ def class_sections(item: griffe.Class, twin: griffe.Class | None, *, is_adapter:
         member = found[name]
         if twin and not member.is_function:
             member = members(twin).get(name, member)
-        if name.startswith("_") or not (member.docstring or member.is_function):
+        if name.startswith("_") or not (member.docstring or member.is_function) or is_plain_twin(member, name[1:]):
             continue
         if is_adapter and not member.docstring:
             undescribed.add(member.path)
+        if name in FRAMEWORK_METHODS.get(item.name, ()):
+            continue
         if isinstance(member, griffe.Function):
             code = signature(name, member)
+            if is_plain_twin(found.get(f"a{name}"), name):
+                code += f"\nasync a{name}(...)"
         else:
             code = f"{name}: {getattr(member, 'annotation', '')}"
         yield section(f"#### {item.name}.{name}", re.sub(r"^async |\bAsync", "", code) if twin else code, member)
