@@ -133,6 +133,34 @@ describe("a process dies", { concurrency: true }, () => {
     });
 });
 
+test("a page whose poll has missed the end of its turn shows the answer, and no error", async (t) => {
+  const pause = new Pause();
+  const stream = (call) => ai.toUIMessageStream({ stream: ai.streamText({ ...call, stopWhen: undefined }).stream });
+  const app = new App([calls("look"), says("Whole.")], { stream, during: () => pause.wait() });
+  // Another process continues the turn between the page's poll and its request.
+  const routes = async (request) => {
+    if (request.method === "POST" && app.bodies.length === 1) {
+      await (await app.post(await request.clone().json())).text();
+      await app.settled();
+    }
+    return app.routes(request);
+  };
+  const errors = [];
+  const options = { post: "new", poll_ms: 300, onError: (error) => errors.push(error.message) };
+  const tab = await new Tab({ id: app.id, load: () => history(fp, app.id), routes }, options).open();
+  t.after(() => tab.close());
+  void tab.chat.sendMessage({ text: "Hello" });
+  await until(() => JSON.stringify(tab.chat.messages).includes("input-available"));
+  tab.goOffline();
+  pause.release();
+  await app.settled();
+  tab.isOffline = false;
+
+  await until(() => !tab.isBusy && texts(tab.chat.messages).at(-1) === "Whole.");
+  assert.deepEqual([app.bodies.length, app.prompts.length], [2, 2]);
+  assert.deepEqual([tab.chat.error, errors.filter((message) => message !== "network error")], [undefined, []]);
+});
+
 test("without a loss, a turn without input does not continue finished steps", async () => {
   const app = new App([calls("pick")], { options: { attempts: 3 } });
   await (await app.page()).sendMessage({ text: "Hello" });

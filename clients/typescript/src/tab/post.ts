@@ -9,6 +9,8 @@ import { isRejection } from "./routes.js";
  * the hook passes the value to the transport as the `metadata` of a `regenerate` call.
  */
 export const FOR_QUEUE = "reply-to-queue";
+/** The `metadata` of a request that only continues the stored message, because a poll has found its turn unfinished. */
+export const AFTER_POLL = "continue-after-poll";
 
 export type Outcome =
   | "sending"
@@ -25,6 +27,8 @@ export type Outcome =
 export interface Post {
   trigger: string;
   messageId?: string;
+  /** Whether the request only claims the turn, so that nothing is lost if another tab or a worker was faster. */
+  isClaim: boolean;
   /** The last message in the request's body. */
   message: UIMessage;
   /** The messages that the request asks `turn` to store, including unstored messages from earlier failed requests. */

@@ -4,7 +4,7 @@ import type { UIMessage } from "ai";
 
 import type { Context } from "./context.js";
 import { lastOf } from "./messages.js";
-import { FOR_QUEUE, Post } from "./post.js";
+import { AFTER_POLL, FOR_QUEUE, Post } from "./post.js";
 import { enqueue } from "./queue.js";
 
 export class Requests<Message extends UIMessage> {
@@ -28,6 +28,11 @@ export class Requests<Message extends UIMessage> {
 
   postToolResponses(): Promise<void> {
     return this.postList(lastOf(this.context.tab.chat.messages)?.id);
+  }
+
+  continueTurn(): Promise<void> {
+    const { tab, toolResponses } = this.context;
+    return this.postList(lastOf(tab.chat.messages)?.id, toolResponses.all.length === 0 ? AFTER_POLL : undefined);
   }
 
   repeat({ trigger, messageId, message }: Post): Promise<void> {
@@ -61,8 +66,8 @@ export class Requests<Message extends UIMessage> {
    * Posts the page's messages without adding a new message. `messageId` identifies the message to continue or edit.
    * Without that ID, the SDK may continue a message from an earlier turn.
    */
-  private postList(messageId: string | undefined): Promise<void> {
+  private postList(messageId: string | undefined, metadata?: string): Promise<void> {
     const { tab, ledger } = this.context;
-    return tab.chat.sendMessage(undefined, { ...ledger.options, messageId } as never);
+    return tab.chat.sendMessage(undefined, { ...ledger.options, messageId, metadata } as never);
   }
 }

@@ -6,7 +6,7 @@ import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, t
 import type { Context } from "./context.js";
 import { REQUESTER_CHUNK } from "./markers.js";
 import { afterLastReply, countSteps, isSame, without } from "./messages.js";
-import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
+import { AFTER_POLL, FOR_QUEUE, outcomeOf, Post } from "./post.js";
 import type { Stop } from "./stop.js";
 import { abortError, PostedMessage, StreamRequest } from "./stream-request.js";
 import { ResponseTap } from "./tap.js";
@@ -138,7 +138,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const attempt = isRepeated ? previous!.attempt + 1 : 1;
     const carried = afterLastReply(messages);
     const { version } = log.stored;
-    this.context.post = { trigger, messageId, message, carried, version, attempt, outcome: "sending" };
+    const isClaim = trigger === FOR_QUEUE || sent.metadata === AFTER_POLL;
+    this.context.post = { trigger, messageId, isClaim, message, carried, version, attempt, outcome: "sending" };
     return this.context.post;
   }
 
@@ -159,11 +160,10 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     });
     post.outcome = outcomeOf(response);
     post.status = response.status;
-    if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
-    post.outcome = "rejected";
+    if (!post.isClaim || response.status !== 409) return response;
+    if (post.trigger === FOR_QUEUE) post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
-    // End the request without showing an error. The 409 usually means that another tab has already requested the reply
-    // to the queued messages.
+    // End the request without showing an error. The 409 usually means that another tab or a worker has taken the turn.
     throw abortError();
   }
 
