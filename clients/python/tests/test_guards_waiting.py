@@ -59,6 +59,24 @@ async def test_a_mask_edits_the_waiting_messages(fastpaca, chat, world, kind, gu
     assert all(text in world.requests.read_text() for text in ("One ***", "Two", "Three ***"))
 
 
+@pytest.mark.parametrize(
+    ("kind", "guard"),
+    [(LangChain, "before_model masks"), (AgentsSdk, "callback masks"), (PydanticAI, "processor masks")],
+)
+@pytest.mark.parametrize("prompt", [None, "Bye."])
+@pytest.mark.parametrize("count", [2, 4])
+async def test_a_mask_edits_waiting_messages_outside_the_window(fastpaca, world, kind, guard, prompt, count):
+    app = kind(world, guard, fastpaca, token_budget=1_000, **OPTIONS)
+    await app.run("Hello.")
+    chat = fastpaca.conversation("chat", "openai-chat")
+    before = texts(chat)
+    chat.append(*(user(f"{at} secret{at}" + " stock" * 600) for at in range(count)))
+    await app.run(prompt)
+    masked = [f"{at} ***" + " stock" * 600 for at in range(count)]
+    assert texts(chat) == [*before, *masked, *[prompt] * bool(prompt), "Done."]
+    assert "secret" not in log_of(chat) + world.requests.read_text()
+
+
 @pytest.mark.parametrize("kind", [LangChain, PydanticAI, AgentsSdk])
 async def test_an_oversized_waiting_message_raises_and_is_stored_once(fastpaca, world, kind):
     app = kind(world, kind.GUARDS[0], fastpaca, token_budget=100)

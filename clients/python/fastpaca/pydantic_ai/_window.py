@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 from itertools import islice
+from operator import itemgetter
 
 from pydantic_ai import messages as m
 
@@ -136,14 +137,23 @@ class LastWindow:
         return [x for x in texts if shared.is_shortened(x["parts"])]
 
     def restore(self, turn: list[Json]) -> None:
-        """Replaces the `shortened` events with their whole versions from `turn`, until the next read.
+        """Takes the `shortened` events and the omitted waiting messages from `turn`, until the next read.
 
-        Guards must check the whole text, because a summary or a larger window can later show its middle to a model.
+        Guards must check all new text, because a summary or a larger window can later show the rest to a model.
         """
         seqs = {event["seq"] for event in self.shortened()}
         whole = {event["seq"]: event for event in turn if event["seq"] in seqs}
-        self.events = [event if "to_seq" in event else whole.get(event["seq"], event) for event in self.events]
-        self.is_restored = True
+        waiting = {event["seq"] for event in guards.unguarded(FRAMEWORK, turn)}
+        omitted = [event for event in turn if event["seq"] in waiting and self._omits(event["seq"])]
+        if whole or omitted:
+            events = [event if "to_seq" in event else whole.get(event["seq"], event) for event in self.events]
+            self.events = sorted([*events, *omitted], key=itemgetter("seq"))
+            self.is_restored = True
+
+    def _omits(self, seq: int) -> bool:
+        """Whether an event precedes the window's end, and the window has neither that event nor a summary of it."""
+        ranges = [(x["seq"], x.get("to_seq") or x["seq"]) for x in self.events if not shared.is_marker(x)]
+        return any(seq < first for first, _ in ranges) and not any(first <= seq <= last for first, last in ranges)
 
     def without_dropped(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """Removes the older messages from the hooks' output that have since left the window to make room for the input.
