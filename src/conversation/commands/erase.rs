@@ -111,6 +111,7 @@ impl ChangeTo<'_> {
             None if ends_summaries => Vec::new(),
             None => self.summaries_covering(instances),
         };
+        let empties_turn = self.empties_turn(|seq| redacted.contains(&seq))?;
 
         // The record changes from here on.
         let replaced_changes = ended.map(|ended| self.end_summaries(ended)).unwrap_or_default();
@@ -126,6 +127,9 @@ impl ChangeTo<'_> {
                 conversation.interrupt_calls(seq);
             }
             full_changes.extend(self.replace_message(seq, redacted, ChangeKind::Redacted { seq }));
+        }
+        if empties_turn {
+            full_changes.extend(self.end_empty_turn());
         }
         Ok(Effects {
             changed: true,

@@ -10,6 +10,7 @@
 //! | the reply is abandoned, or the lease expires | one more loss, and due |
 //! | the last loss; the reply fails or is too large | failed, and the open calls are given up |
 //! | outside a reply: a rewind, or a message of the assistant | done, unless that only stores results |
+//! | outside a reply: a removal or a redaction leaves nothing to answer | done |
 //!
 //! - A loss adds no version. So a worker that was only slow goes on, unless another has claimed the turn.
 //! - Any other end of a reply moves the transcript, so that only one claim of a version succeeds.
@@ -20,10 +21,11 @@ use super::write::Write;
 use crate::Conversation;
 use crate::messages::kinds::is_silent;
 use crate::messages::part::ToolRef;
+use crate::messages::side::Side;
 use crate::record::description::Status;
 use crate::record::obligation::{Attempt, Lease, Obligation, Rescue, Stage};
 use crate::record::queue::QueueChange;
-use crate::record::runs::{ChangeKind, ChangeRun};
+use crate::record::runs::{ChangeKind, ChangeRun, HistoryError};
 use crate::replies::ReplyStatus;
 
 /// What the end of a reply means for its turn.
@@ -99,6 +101,34 @@ impl ChangeTo<'_> {
     pub(super) fn make_due(&mut self) -> Vec<ChangeRun> {
         self.conversation.set_obligation(Stage::Due { since_ms: self.at_ms }, 0);
         self.record(ChangeKind::Queue(QueueChange::Due))
+    }
+
+    /// Whether removing or redacting these events takes the last user message that awaits an answer.
+    pub(super) fn empties_turn(&self, is_taken: impl Fn(u64) -> bool) -> Result<bool, HistoryError> {
+        if matches!(self.conversation.stage(), None | Some(Stage::Replying(_))) {
+            return Ok(false);
+        }
+        let transcript = self.log().transcript()?;
+        let is_redacted = self.is_redacted()?;
+        let mut events = self.log().events();
+        let mut takes_message = false;
+        let mut seq = transcript.last_upto(u64::MAX);
+        while seq > 0 {
+            match events.get(seq)?.side() {
+                side if is_taken(seq) => takes_message |= side == Some(Side::User),
+                _ if is_redacted(seq) => {}
+                None | Some(Side::System) => {}
+                Some(Side::Assistant) => break,
+                Some(Side::User | Side::Results) => return Ok(false),
+            }
+            seq = transcript.last_upto(seq - 1);
+        }
+        Ok(takes_message)
+    }
+
+    /// Ends a turn that has nothing to answer. This is a version, so that a restore finds it in the history.
+    pub(super) fn end_empty_turn(&mut self) -> Vec<ChangeRun> {
+        self.record(ChangeKind::Queue(QueueChange::Answered))
     }
 
     /// Gives the turn to the reply that is about to open. The calls up to `given_up` will get no result.

@@ -117,6 +117,7 @@ impl ChangeTo<'_> {
         if let Some(summaries) = &after_removal {
             check_room(summaries, 0..0, &[], Counted::Summaries)?;
         }
+        let empties_turn = self.empties_turn(|seq| (range.0..=range.1).contains(&seq))?;
         let mut full_changes = match lifted.zip(after_lift) {
             Some((from_seq, summaries)) => self.lift_summaries(from_seq, summaries),
             None => Vec::new(),
@@ -126,6 +127,9 @@ impl ChangeTo<'_> {
             None => self.summarise(range, &[], &[]),
         });
         full_changes.extend(others.into_iter().flat_map(|other| self.record(ChangeKind::Related(other))));
+        if empties_turn {
+            full_changes.extend(self.end_empty_turn());
+        }
         let version = self.conversation.version();
         Ok(Effects { changed: true, full_changes, ..Effects::of(Outcome::Compacted { version }) })
     }

@@ -91,9 +91,9 @@ pub enum QueueChange {
     Withdrawn {
         queued: u64,
     },
-    /// A reply to the messages that had joined has ended without output. Without this change, a restore could
-    /// not know that no reply is due. Streams do not report it as a change of the queue, but as
-    /// `StreamedVersion::Settings`.
+    /// A reply to the messages that had joined has ended without output, or a turn has nothing left to
+    /// answer. Without this change, a restore could not know that no reply is due. Streams do not report it
+    /// as a change of the queue, but as `StreamedVersion::Settings`.
     Answered,
     /// The turn was stopped while tool calls awaited their results. The queue waits for those calls no
     /// longer. Streams report it as they do `Answered`. Added in peer protocol 21.

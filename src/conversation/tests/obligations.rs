@@ -332,6 +332,27 @@ fn a_rewind_or_a_deletion_ends_an_obligation() {
 }
 
 #[test]
+fn a_turn_ends_when_its_last_user_message_is_removed_or_redacted() {
+    let removal = |seq| Action::RemoveRounds { from_seq: seq, to_seq: seq };
+    let redaction = |seq| Action::Redact { seq, placeholder: user(), at_version: None, ends_summaries: true };
+    let answered = [Op::Ask, Op::Claim, Op::End(Output::Answer)];
+    for take_out in [removal, redaction] {
+        for (before, seqs) in [(&[][..], [1, 2]), (&answered[..], [4, 3])] {
+            let mut real = run(Harness::new(), None, &[before, &[Op::Ask, Op::Ask]].concat());
+            for (seq, state) in seqs.into_iter().zip([Some(QueueState::Due), None]) {
+                real.apply(take_out(seq));
+                assert_eq!(real.current().queue_state(), state, "{:?}", take_out(seq));
+            }
+        }
+        // The turn of a lost worker may end with the model's message.
+        let lost = [Op::Ask, Op::Claim, Op::End(Output::Call), Op::ExpireLease];
+        let mut real = run(Harness::new(), Some(5), &[&answered[..], &lost].concat());
+        real.apply(take_out(1));
+        assert_eq!(real.current().queue_state(), Some(QueueState::Due));
+    }
+}
+
+#[test]
 fn a_begin_without_attempts_is_the_last_one() {
     let reply = ReplyId::parse("r").unwrap();
     for status in [ReplyStatus::Completed, ReplyStatus::Failed, ReplyStatus::Abandoned] {
