@@ -290,6 +290,40 @@ async fn a_second_import_removes_a_message_with_its_summary() {
     assert_eq!(behaviour(&copy).await, behaviour(&client).await);
 }
 
+/// Release 0.10.0 kept the summary after a removed user message, so its exports list that summary.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_has_the_summary_after_a_removed_message_only_if_the_export_has_it() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let [source, copy] = [&from, &to].map(Client::of);
+    let roles = ["user", "assistant", "assistant", "assistant", "user"];
+    let events = roles.map(|role| json!({"role": role, "content": "Some text."}));
+    let summary = json!({"from_seq": 2, "to_seq": 4, "summary": "Summed up."});
+    let removal = json!({"from_seq": 1, "to_seq": 1, "replacement": []});
+    for (id, is_kept, is_repeated) in [("a", true, false), ("b", true, true), ("c", false, true)] {
+        let path = format!("/v1/conversations/{id}");
+        let export = || Vec::from_iter(succeeds(&mut asking(&from, &["export", id])).lines().map(json_of));
+        let import = |lines: &[Value]| {
+            fed(asking(&to, &["import"]), Vec::from_iter(lines.iter().map(Value::to_string)).join("\n"))
+        };
+        source.post(&format!("{path}/events"), &json!({"create": {}, "events": events})).await.expect(201);
+        source.post(&format!("{path}/compact"), &summary).await.expect(200);
+        let earlier = export();
+        if is_repeated {
+            import(&earlier);
+        }
+        source.post(&format!("{path}/compact"), &removal).await.expect(200);
+        let mut later = export();
+        if is_kept {
+            let kept = earlier[0]["conversation"]["edits"][0].clone();
+            later[0]["conversation"]["edits"].as_array_mut().unwrap().insert(0, kept);
+        }
+        import(&later);
+        let window = copy.get(&format!("{path}/window")).await.text;
+        assert_eq!(window.contains("Summed up."), is_kept, "{id}: {window}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_import_removes_a_message_that_has_a_new_seq_here() {
     let dirs = [(); 2].map(|()| test_dir());

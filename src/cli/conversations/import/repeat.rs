@@ -41,6 +41,8 @@ pub(super) struct Target<'a> {
     /// The file's summaries that were skipped at their position, each with whether the conversation had it
     /// then.
     passed: Vec<(&'a Edit, bool)>,
+    /// The file's summaries so far that the conversation has.
+    shared: Vec<&'a Edit>,
     rewound: Gaps,
     /// What the edits of the file have rewound so far.
     rewound_in_file: Gaps,
@@ -94,6 +96,7 @@ impl<'a> Target<'a> {
             copies: had.edits.iter().filter(|edit| edit.is_copy()).map(copies_of).collect(),
             summaries: had.edits.into_iter().filter(Edit::is_summary).collect(),
             passed: Vec::new(),
+            shared: Vec::new(),
             rewound,
             rewound_in_file: Gaps::default(),
             has_own_rewinds,
@@ -154,6 +157,7 @@ impl<'a> Target<'a> {
                     self.summarise(edit).await?;
                 } else {
                     self.passed.push((edit, is_there));
+                    self.shared.extend(is_there.then_some(edit));
                 }
             }
             Kind::Compaction if is_new => self.remove(edit).await?,
@@ -233,7 +237,7 @@ impl<'a> Target<'a> {
         ));
     }
 
-    async fn summarise(&mut self, edit: &Edit) -> Result<(), ClientError> {
+    async fn summarise(&mut self, edit: &'a Edit) -> Result<(), ClientError> {
         // A summary may also quote the message before its range, as the task.
         if self.own_redactions.iter().any(|seq| (edit.from_seq..=edit.to_seq + 1).contains(&(seq + 1))) {
             self.keep_without(edit);
@@ -245,7 +249,7 @@ impl<'a> Target<'a> {
                 self.keep_without(edit);
                 Ok(())
             }
-            done => done,
+            done => done.inspect(|()| self.shared.push(edit)),
         }
     }
 
@@ -261,8 +265,20 @@ impl<'a> Target<'a> {
         }
         if done.is_ok() {
             self.summaries.retain(|summary| !is_summarised(summary));
+            self.restore_summary_after(to_seq).await?;
         }
         self.check_removal(edit, done)
+    }
+
+    /// Stores the file's summary that begins after a removed event again, if the removal has lifted it. A
+    /// file has only summaries in force, and a removal by release 0.10.0 or earlier left that one in force.
+    async fn restore_summary_after(&mut self, removed_seq: u64) -> Result<(), ClientError> {
+        let Some(summary) = self.shared.iter().copied().rfind(|it| it.from_seq == removed_seq + 1) else {
+            return Ok(());
+        };
+        let Edits { edits, .. } = self.client.read(&format!("{}/edits", self.path)).await?;
+        let is_in_force = |it: &Edit| it.is_summary() && (it.from_seq..=it.to_seq).contains(&summary.to_seq);
+        if edits.iter().any(is_in_force) { Ok(()) } else { self.summarise(summary).await }
     }
 
     /// Removes the same messages where an edit or a switch in this conversation has given them new seqs.
