@@ -20,6 +20,7 @@ use super::apply::{ChangeTo, Effects};
 use super::write::Write;
 use crate::Conversation;
 use crate::messages::kinds::is_silent;
+use crate::messages::message::{MessageMeta, ToolLink};
 use crate::messages::part::ToolRef;
 use crate::messages::side::Side;
 use crate::record::description::Status;
@@ -80,6 +81,12 @@ impl Conversation {
         (stores_results && self.open_calls().next().is_some()).then_some(obligation)
     }
 
+    /// Whether a message of the assistant ends with neither a call nor a result, and leaves no call open.
+    fn is_answer(&self, seq: u64, event: &MessageMeta) -> bool {
+        let last_part = event.parts.listed().unwrap_or_default().iter().rfind(|part| !is_silent(&part.kind));
+        last_part.is_none_or(|part| part.tool == ToolLink::None) && self.open_calls().all(|call| call != seq)
+    }
+
     /// Ends an obligation that nobody can meet: the conversation was deleted, or a redaction ended its reply.
     pub(super) fn end_void_obligation(&mut self) {
         let is_void = match self.stage() {
@@ -114,12 +121,13 @@ impl ChangeTo<'_> {
         let mut takes_message = false;
         let mut seq = transcript.last_upto(u64::MAX);
         while seq > 0 {
-            match events.get(seq)?.side() {
+            let event = events.get(seq)?;
+            match event.side() {
                 side if is_taken(seq) => takes_message |= side == Some(Side::User),
                 _ if is_redacted(seq) => {}
                 None | Some(Side::System) => {}
-                Some(Side::Assistant) => break,
-                Some(Side::User | Side::Results) => return Ok(false),
+                Some(Side::Assistant) if self.conversation.is_answer(seq, event) => break,
+                Some(Side::User | Side::Assistant | Side::Results) => return Ok(false),
             }
             seq = transcript.last_upto(seq - 1);
         }

@@ -344,11 +344,13 @@ fn a_turn_ends_when_its_last_user_message_is_removed_or_redacted() {
                 assert_eq!(real.current().queue_state(), state, "{:?}", take_out(seq));
             }
         }
-        // The turn of a lost worker may end with the model's message.
-        let lost = [Op::Ask, Op::Claim, Op::End(Output::Call), Op::ExpireLease];
-        let mut real = run(Harness::new(), Some(5), &[&answered[..], &lost].concat());
-        real.apply(take_out(1));
-        assert_eq!(real.current().queue_state(), Some(QueueState::Due));
+        // A turn in a tool round goes on without an earlier message, and without a later one.
+        let leased = [Op::Ask, Op::Claim, Op::End(Output::Call), Op::Say];
+        for seq in [1, 5] {
+            let mut real = run(Harness::new(), Some(5), &[&answered[..], &leased].concat());
+            real.apply(take_out(seq));
+            assert!(real.current().lease().is_some(), "{:?}", take_out(seq));
+        }
     }
 }
 
