@@ -75,6 +75,20 @@ async def test_a_mask_edits_waiting_messages_outside_the_window(fastpaca, world,
     masked = [f"{at} ***" + " stock" * 600 for at in range(count)]
     assert texts(chat) == [*before, *masked, *[prompt] * bool(prompt), "Done."]
     assert "secret" not in log_of(chat) + world.requests.read_text()
+    if kind is PydanticAI:
+        assert world.requests.read_text().count("stock") == 600
+
+
+@pytest.mark.parametrize("guard", ["before_model_request blocks", "processor blocks"])
+async def test_a_guard_gets_the_waiting_messages_outside_the_window_and_the_model_does_not(fastpaca, world, guard):
+    app = PydanticAI(world, guard, fastpaca, policy={"strategy": "last_n", "config": {"limit": 2}})
+    await app.run("Hello.")
+    seen = []
+    app.finds = lambda value: seen.append(str(value))
+    fastpaca.conversation("chat", "openai-chat").append(user("One."), user("Two."), user("Three."))
+    await app.run(None)
+    assert "One.\nTwo.\nThree." in seen
+    assert [world.requests.read_text().count(text) for text in ("One.", "Two.", "Three.")] == [0, 1, 1]
 
 
 @pytest.mark.parametrize("kind", [LangChain, PydanticAI, AgentsSdk])

@@ -136,21 +136,23 @@ class LastWindow:
         texts = [x for x in unseen if has_results(x) or (x["role"] == "user" and FRAMEWORK not in x["metadata"])]
         return [x for x in texts if shared.is_shortened(x["parts"])]
 
-    def restore(self, turn: list[Json]) -> None:
+    def restore(self, turn: list[Json]) -> bool:
         """Takes the `shortened` events and the omitted waiting messages from `turn`, until the next read.
 
         Guards must check all new text, because a summary or a larger window can later show the rest to a model.
+        Returns whether any message was omitted.
         """
         seqs = {event["seq"] for event in self.shortened()}
         whole = {event["seq"]: event for event in turn if event["seq"] in seqs}
         waiting = {event["seq"] for event in guards.unguarded(FRAMEWORK, turn)}
-        omitted = [event for event in turn if event["seq"] in waiting and self._omits(event["seq"])]
+        omitted = [event for event in turn if event["seq"] in waiting and self.omits(event["seq"])]
         if whole or omitted:
             events = [event if "to_seq" in event else whole.get(event["seq"], event) for event in self.events]
             self.events = sorted([*events, *omitted], key=itemgetter("seq"))
             self.is_restored = True
+        return bool(omitted)
 
-    def _omits(self, seq: int) -> bool:
+    def omits(self, seq: int) -> bool:
         """Whether an event precedes the window's end, and the window has neither that event nor a summary of it."""
         ranges = [(x["seq"], x.get("to_seq") or x["seq"]) for x in self.events if not shared.is_marker(x)]
         return any(seq < first for first, _ in ranges) and not any(first <= seq <= last for first, last in ranges)
@@ -208,6 +210,9 @@ class LastWindow:
         old = {} if self.is_rewritten else self._clones
         self._clones = {id(message): old.get(id(message)) or (message, clone(message)) for message in self.kept()}
         return merged(arranged([own for _, own in self._clones.values()], self.conversation_id))
+
+    def forget_clones(self) -> None:
+        self._clones = {}
 
     def _with_times(self, events: list[Json]) -> list[Json]:
         """Restores the timestamps of the events that the server has simplified after a provider rejected a request.
