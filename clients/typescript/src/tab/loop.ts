@@ -136,7 +136,7 @@ export class Loop<Message extends UIMessage> {
     if (step === "continue") {
       const { messages } = chat;
       const isWanted = await options.sendAutomaticallyWhen?.({ messages });
-      if (isWanted && this.phase === "idle" && chat.messages === messages) void requests.continueTurn();
+      if (isWanted && this.phase === "idle" && chat.messages === messages) void requests.postToolResponses();
       else this.lastStep = "rest";
     }
   }

@@ -26,11 +26,8 @@ export class Requests<Message extends UIMessage> {
     return this.context.tab.chat.regenerate({ metadata: FOR_QUEUE });
   }
 
+  /** Posts the last message, with any approvals and tool results that are not stored, so that the turn continues. */
   postToolResponses(): Promise<void> {
-    return this.postList(lastOf(this.context.tab.chat.messages)?.id);
-  }
-
-  continueTurn(): Promise<void> {
     const { tab, toolResponses } = this.context;
     return this.postList(lastOf(tab.chat.messages)?.id, toolResponses.all.length === 0 ? AFTER_POLL : undefined);
   }
