@@ -95,7 +95,8 @@ async fn poll(
     wait: Duration,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
-    let Some(mut watcher) = scope.app.shards.watch_list(&query)? else {
+    let has_empty_page = Page::of(scope, &ListPage::default()).etag().is_known(headers);
+    let Some(mut watcher) = scope.app.shards.watch_list(&query, has_empty_page)? else {
         let message = "wait needs the filter queue, or metadata.KEY with a key in FASTPACA_INDEXED_METADATA";
         return Err(ApiError::InvalidRequest(message.into()));
     };
@@ -144,9 +145,13 @@ impl Page {
         Page { rows, order: *order, next_cursor: next.map(|position| cursor::after(*order, &position)) }
     }
 
+    fn etag(&self) -> ListingEtag {
+        ListingEtag::of(self.rows.as_bytes(), self.next_cursor.is_some())
+    }
+
     /// Responds with the page and its ETag, or with `304` if the request names that ETag.
     fn respond(self, scope: &Scope, request: &HeaderMap) -> Result<Response, ApiError> {
-        let etag = ListingEtag::of(self.rows.as_bytes(), self.next_cursor.is_some());
+        let etag = self.etag();
         if etag.is_known(request) {
             return Ok(etag.add_to(StatusCode::NOT_MODIFIED.into_response()));
         }

@@ -33,7 +33,7 @@ async fn waiting() -> (Cluster, ListWatcher) {
         cluster.ready(node).await;
     }
     let query = ListQuery { metadata: vec![("user".into(), "1".into())], ..ListQuery::default() };
-    let mut watcher = cluster.node(4).watch_list(&query).unwrap().unwrap();
+    let mut watcher = cluster.node(4).watch_list(&query, true).unwrap().unwrap();
     assert!(reads(&mut watcher, 10 * SECOND).await > 0, "changes before the first notice are unknown");
     (cluster, watcher)
 }
@@ -51,6 +51,21 @@ async fn only_a_change_in_its_own_list_wakes_a_listing() {
     create_for(&cluster, 1).await;
     assert_eq!(reads(&mut watcher, SECOND / 2).await, 1);
     assert_eq!(reads(&mut watcher, 60 * SECOND).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_is_empty_again_is_read_only_if_the_client_has_another_page() {
+    let (cluster, _) = waiting().await;
+    let query = ListQuery { metadata: vec![("user".into(), "1".into())], ..ListQuery::default() };
+    let watch = |has_empty_page| cluster.node(2).watch_list(&query, has_empty_page).unwrap().unwrap();
+    let [mut idle, mut other] = [true, false].map(watch);
+    create_for(&cluster, 1).await;
+    cluster.node(1).propose(&id("chat-1"), Action::Erase).await.unwrap();
+    cluster.replica(2, &id("chat-1")).apply_all();
+    assert_eq!([reads(&mut idle, 9 * SECOND).await, reads(&mut other, 9 * SECOND).await], [0, 1]);
+    create_for(&cluster, 1).await;
+    cluster.replica(2, &id("chat-1")).apply_all();
+    assert_eq!(reads(&mut idle, 9 * SECOND).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
