@@ -28,7 +28,7 @@ use support::process::{Node, Process, program};
 const VERSIONS: &[&str] = &[
     "dfc9853", "36387b45", "92a75b47", "34919eec", "ceda333e", "46cd3286", "15d0ac49", "bca511c8",
     "7e4addac", "83b2dbbf", "e6496f85", "4159311e", "4d2435fc", "d7f50305", "0d48c307", "b20c622a",
-    "0f16fa80",
+    "84a4724e",
 ];
 /// Release 0.3.0. From it on, the data of every version has sealed files.
 const FIRST_THAT_SEALS: &str = "7e4addac";
